@@ -85,7 +85,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 40m
 
 .PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint cross proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race race-build verify alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-root release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race race-build verify alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-record release-check release-check-root release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -401,6 +401,10 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 
 release-files: $(NFPM)
 	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
+
+release-record: lab-packages build runtime ## write what this commit, a release, offers and stores into integration/released (as root)
+	@tools/packages.sh curl=curl openssl=openssl
+	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_RECORD=$(CURDIR)/integration/released/testdata/$(VERSION) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/released/record
 
 release-check: release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
 

@@ -1,17 +1,11 @@
 package released
 
 import (
-	"log/slog"
-	"os"
-	"path/filepath"
 	"strconv"
 	"testing"
 
-	"github.com/skep-project/skep/agent/exec/exectest"
-	"github.com/skep-project/skep/agent/worker"
-	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/integration/internal/statedir"
 	"github.com/skep-project/skep/internal/taskstate"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // TestWorkerJournalOpens compares the journals with state/journals.tsv, which has the host, the index of
@@ -20,7 +14,7 @@ func TestWorkerJournalOpens(t *testing.T) {
 	eachRelease(t, func(r release) {
 		swarm := r.state()
 		for _, row := range r.table(5, "state", "journals.tsv") {
-			w, node := r.openJournal(row[0])
+			w, node := statedir.OpenJournal(r, r.unpack(row[0]))
 			if history, index := w.Position(); history != parseID(r, swarm.Cluster().GetHistory()) || strconv.FormatUint(index, 10) != row[1] {
 				r.Errorf("%s: the last assignments have history %s and index %d, want the managers' history and index %s", row[0], history, index, row[1])
 			}
@@ -44,37 +38,4 @@ func TestWorkerJournalOpens(t *testing.T) {
 			}
 		}
 	})
-}
-
-// openJournal opens the journal of a node, as its agent does at startup.
-func (r release) openJournal(host string) (w *worker.Worker, node id.ID) {
-	r.Helper()
-	dir := r.unpack(host)
-	keys := openKeys(r, dir)
-	cluster, node, err := keys.IDs()
-	if err != nil {
-		r.Fatal(err)
-	}
-	agent, err := os.OpenRoot(filepath.Join(dir, "agent"))
-	if err != nil {
-		r.Fatal(err)
-	}
-	defer agent.Close()
-	journal, err := worker.OpenJournal(agent, keys.KEK(), cluster, node)
-	if err != nil {
-		r.Fatal(err)
-	}
-	r.Cleanup(func() {
-		if err := journal.Close(); err != nil {
-			r.Error(err)
-		}
-	})
-	w, err = worker.New(worker.Config{
-		Cluster: cluster, Node: node, Runtime: exectest.NewHost().Runtime(cluster, node), Journal: journal,
-		Report: func(id.ID, *modelv1.TaskStatus) {}, Log: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		r.Fatal(err)
-	}
-	return w, node
 }

@@ -123,7 +123,7 @@ func (p paths) differences(released, today any, path string) (faults []string) {
 		now, _ := today.([]any)
 		for i, v := range was {
 			same := slices.IndexFunc(now, func(x any) bool { return keyOf(x) != "" && keyOf(x) == keyOf(v) })
-			if same < 0 && keyOf(v) == "" && i < len(now) {
+			if i < len(now) && (keyOf(v) == "" || keyOf(v) == keyOf(now[i])) { // two elements can have one name
 				same = i
 			}
 			if same >= 0 {

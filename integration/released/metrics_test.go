@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent"
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/network"
+	"github.com/skep-project/skep/agent/workload"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/rpc"
 	skepmanager "github.com/skep-project/skep/manager"
@@ -95,7 +96,7 @@ func (r release) sample() func() metrics.Sample {
 	return func() metrics.Sample {
 		return metrics.Sample{
 			State: "active", NotAfter: snap.LogTime(), RenewAt: snap.LogTime(),
-			Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m,
+			Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m, Certificates: &workload.Stats{},
 			Network: &network.Stats{Updates: took.Read(), CommittedUpdates: took.Read(), Router: &network.RouterStats{Refused: map[string]uint64{"ended": 1}}},
 			RPC:     rpc.Stats{Methods: []rpc.MethodStats{{Method: "/skep.ca.v1.Authority/Renew", Codes: map[string]uint64{"OK": 1}, Took: took.Read()}}},
 		}

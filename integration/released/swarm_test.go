@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distribution/reference"
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control"
@@ -47,6 +49,9 @@ func (r release) serve(m *manager) *swarm {
 		},
 		ImagePlatforms: func(context.Context, string, *modelv1.RegistryAuth) ([]string, error) {
 			return []string{"linux/amd64", "linux/arm64/v8"}, nil
+		},
+		FindImage: func(context.Context, reference.Canonical, *modelv1.RegistryAuth, bool) ([]imagetrust.Signature, error) {
+			return nil, nil
 		},
 		// The remaining fields are for commands that make other changes.
 		Users: struct{ control.UserCA }{}, Roots: struct{ control.RootRotator }{},
@@ -92,7 +97,7 @@ func localDaemon(snap *store.Snapshot, self *modelv1.Node) *clitest.Swarm {
 		info.ManagerAddresses = append(info.ManagerAddresses, m.GetAddress())
 	}
 	info.CertNotAfter, info.CertRenewAt = self.GetCurrent().GetNotAfter(), self.GetCurrent().GetNotAfter()-int64(72*time.Hour)
-	info.FipsModule = "v1.0.0"
+	info.Version, info.FipsModule = self.GetDescription().GetVersion(), "v1.0.0"
 	daemon.Images = []*localv1.Image{filled(&localv1.Image{Name: "alpine:latest"})}
 	daemon.NetworkCheck = filled(&localv1.CheckNetworkResponse{})
 	return daemon
@@ -114,13 +119,13 @@ func idOf(t testing.TB, n *modelv1.Node) id.ID {
 	return parseID(t, n.GetId())
 }
 
-// ctl runs a command that must succeed and returns its output. "network check" exits with 1 because the fake nodes report faults.
+// ctl runs a command that must succeed and returns its output. A check exits with 1, because the fake nodes report faults and the swarm has findings.
 func (s *swarm) ctl(line string) string {
 	s.Helper()
 	var out, errs bytes.Buffer
 	args := append([]string{"ctl", "--host", "unix://" + s.socket}, strings.Fields(line)...)
 	lookup := func(name string) (string, bool) { v, ok := s.env[name]; return v, ok }
-	if code := cli.Main(s.Context(), args, iostreams.Streams{In: strings.NewReader(""), Out: &out, Err: &errs, LookupEnv: lookup}); code != 0 && !strings.HasPrefix(line, "network check ") {
+	if code := cli.Main(s.Context(), args, iostreams.Streams{In: strings.NewReader(""), Out: &out, Err: &errs, LookupEnv: lookup}); code != 0 && (code != 1 || !strings.Contains(line, " check ")) {
 		s.Errorf("ctl %s: exit code %d: %s", line, code, errs.String())
 	}
 	return out.String()

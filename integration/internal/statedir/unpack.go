@@ -1,4 +1,4 @@
-// Package statedir unpacks state directories of released versions, for tests that open them.
+// Package statedir unpacks and opens state directories of released versions, for tests.
 package statedir
 
 import (

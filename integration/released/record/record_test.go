@@ -1,0 +1,157 @@
+//go:build lab
+
+package record
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+)
+
+func TestMain(m *testing.M) {
+	lab.Init()
+	os.Exit(m.Run())
+}
+
+const leader = "dev01"
+
+// A recorder writes the files of a swarm into dir.
+type recorder struct {
+	*fixture.Stage
+	dir string
+}
+
+func TestRecordARelease(t *testing.T) {
+	dir := os.Getenv("SKEP_RECORD")
+	if dir == "" {
+		t.Skip("make release-record sets SKEP_RECORD")
+	}
+	if _, err := os.Stat(dir); err == nil {
+		t.Fatalf("%s exists: the files of a release never change", dir)
+	}
+	r := recorder{fixture.NewHostsWithoutPower(t, leader, "dev02", "dev03", "dev04", "dev05"), t.TempDir()}
+	r.Ctx = t.Context() // it takes longer than a test
+	r.boot()
+	r.serveSignedImages()
+	r.must(os.CopyFS(r.onLeader("/tmp"), os.DirFS("testdata/stack")))
+	r.must(os.CopyFS(filepath.Join(r.dir, "stack"), os.DirFS("testdata/stack")))
+	r.follow("swarm.txt")
+
+	r.recordFlags()
+	r.recordDockerAPI()
+	r.follow("before-output.txt")
+	r.recordOutput()
+	r.recordMetrics()
+	r.recordState()
+	r.must(os.CopyFS(dir, os.DirFS(r.dir)))
+}
+
+func (r recorder) boot() {
+	var all errgroup.Group
+	for _, h := range r.Hosts {
+		all.Go(func() error {
+			return errors.Join(h.Boot(r.Ctx), h.StartDaemon(r.Ctx, "--offer-device", "/dev/null", "--node-generic-resource", "scanner=2",
+				"--backup-command", "cat >/dev/null", "--metrics-addr", "unix:"+metricsSocket))
+		})
+	}
+	r.must(all.Wait())
+	for name := range r.Hosts {
+		r.Until(name, "ctl info", "Swarm: inactive")
+	}
+}
+
+// serveSignedImages gives the leader the registry signed.example.com, and in /tmp what verifies its images.
+func (r recorder) serveSignedImages() {
+	server := httptest.NewUnstartedServer(imagetrusttest.NewRegistry(r.T, true))
+	listener, err := net.Listen("tcp", r.Lab.Gateway().String()+":0")
+	r.must(errors.Join(err, server.Listener.Close()))
+	server.Listener = listener
+	server.Start()
+	r.Cleanup(server.Close)
+	r.shell(leader, fmt.Sprintf(`cd /etc/containerd/certs.d && mkdir signed.example.com && echo 'server = %q' >signed.example.com/hosts.toml`, server.URL))
+	r.must(os.WriteFile(r.onLeader("/tmp/cosign.pub"), imagetrusttest.Key(r.T, "p256"), 0o644))
+	r.must(os.WriteFile(r.onLeader("/tmp/sigstore.json"), []byte(imagetrusttest.ReadKeyless(r.T).Root), 0o644))
+}
+
+// follow runs the commands of a transcript in testdata. In each, $PREVIOUS is the output of the one before.
+func (r recorder) follow(transcript string) {
+	previous := ""
+	for _, c := range guide.Commands(string(r.read("testdata/" + transcript))) {
+		previous = r.shell(c.Host, "set -e; cd /tmp; "+strings.ReplaceAll(c.Line, "$PREVIOUS", strings.TrimSpace(previous)))
+	}
+}
+
+// shell returns the output of a command that must succeed. The hosts share the home of this machine, so contexts go to /tmp.
+func (r recorder) shell(host, line string) string {
+	r.Helper()
+	result, err := r.Hosts[host].Shell(r.Ctx, "export XDG_CONFIG_HOME=/tmp/config; "+line)
+	if err != nil || result.Code != 0 {
+		r.Fatalf("%s$ %s: exit code %d, %v\n%s%s", host, line, result.Code, err, result.Stdout, result.Stderr)
+	}
+	return result.Stdout
+}
+
+// expand replaces each $(COMMAND) in text by its output on the leader.
+func (r recorder) expand(text string) string {
+	r.Helper()
+	return r.shell(leader, `printf %s "`+text+`"`)
+}
+
+// onLeader returns where this machine has a file of the leader.
+func (r recorder) onLeader(path string) string { return r.Hosts[leader].MachinePath(path) }
+
+func (r recorder) must(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+func (r recorder) read(path string) []byte {
+	r.Helper()
+	data, err := os.ReadFile(path)
+	r.must(err)
+	return data
+}
+
+// write adds a file to the release's directory.
+func (r recorder) write(name string, data []byte) {
+	r.Helper()
+	path := filepath.Join(r.dir, name)
+	r.must(errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644)))
+}
+
+// A table has the rows of a file with tab-separated values.
+type table [][]string
+
+// readTable reads a file in testdata. Empty columns at the end of a row may be missing there.
+func (r recorder) readTable(name string, columns int) (rows table) {
+	r.Helper()
+	for line := range strings.Lines(string(r.read("testdata/" + name))) {
+		row := make([]string, columns)
+		copy(row, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func (r recorder) writeTable(name string, rows table) {
+	r.Helper()
+	var text []byte
+	for _, row := range rows {
+		text = fmt.Appendln(text, strings.Join(row, "\t"))
+	}
+	r.write(name, text)
+}
