@@ -113,6 +113,7 @@ func filesOf(s *workloadv1.TaskState, now time.Time) []file {
 	roots := serviceca.PEM("CERTIFICATE", serviceca.Distinct(s.GetTrust().GetRoots(), now)...)
 	files := []file{
 		{"tls.crt", chain, false}, {"tls.key", key, true}, {"ca.crt", roots, false},
+		{"fullchain.crt", slices.Concat(chain, serviceca.PEM("CERTIFICATE", s.GetCurrent().GetCertificate().GetOutsideChain()...)), false},
 		// Source: SPIFFE's standard for files.
 		{"credential-bundle.private-key.x509.pem", slices.Concat(key, chain), true}, {s.GetTrust().GetDomain() + ".spiffe-trust-bundle.x509.pem", roots, false},
 	}

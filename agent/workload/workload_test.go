@@ -166,7 +166,7 @@ func TestEachRenewalGivesAValidCertificateWithANewKeyAndOneSignal(t *testing.T) 
 			last, since, renewals = next, time.Now(), renewals+1
 		}
 		entries, err := os.ReadDir(n.Files(n.task))
-		if signals, requests := n.container.failWith(nil), n.managers.Requests(); renewals < 30 || signals != renewals || requests != renewals+1 || len(entries) != 8 || err != nil {
+		if signals, requests := n.container.failWith(nil), n.managers.Requests(); renewals < 30 || signals != renewals || requests != renewals+1 || len(entries) != 9 || err != nil {
 			n.Errorf("%d renewals, %d signals, %d requests, and the files %v (%v)", renewals, signals, requests, entries, err)
 		}
 	})

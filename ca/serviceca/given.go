@@ -1,8 +1,10 @@
 package serviceca
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -16,6 +18,9 @@ import (
 
 // A CA of an operator with less time left or more certificates is refused.
 const minGivenLife, maxGivenChain = 30 * 24 * time.Hour, 5
+
+// maxGivenKeys limits ServiceCA.given_keys. Beyond it, the oldest ones are forgotten.
+const maxGivenKeys = 256
 
 // GivenKeys returns an operator's CA with a new key for tokens. chain begins with the certificate of key, and ends with its
 // root. GivenKeys signs a test certificate with the names, and returns an error unless a verifier with that root would accept it.
@@ -54,6 +59,22 @@ func selfSign(cert *x509.Certificate, key *ecdsa.PrivateKey, notBefore, notAfter
 	template := rootTemplate(cert.Subject, notBefore, notAfter)
 	template.RawSubject, template.SubjectKeyId = cert.RawSubject, cert.SubjectKeyId
 	return x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+}
+
+// addGivenKey returns ServiceCA.given_keys after a rotation to next. A former key is refused, because it can have been stolen.
+func addGivenKey(former [][]byte, next *modelv1.ServiceKey) ([][]byte, error) {
+	if !next.GetGiven() {
+		return former, nil
+	}
+	root, err := x509.ParseCertificate(next.GetPublic())
+	if err != nil {
+		return nil, err
+	}
+	digest := sha256.Sum256(root.RawSubjectPublicKeyInfo)
+	if slices.ContainsFunc(former, func(known []byte) bool { return bytes.Equal(known, digest[:]) }) {
+		return nil, fmt.Errorf("the key of %q was supplied before; supply a CA with a new one", root.Subject)
+	}
+	return slices.Concat(former[max(0, len(former)+1-maxGivenKeys):], [][]byte{digest[:]}), nil
 }
 
 // testGiven verifies a certificate of root for both ends of a connection, with the chain of the operator.

@@ -1,11 +1,9 @@
 package serviceca
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/rand"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
 	"slices"
@@ -26,8 +24,6 @@ const (
 	clockMargin = time.Hour
 	// maxKeys limits the trusted keys of each kind. A further rotation is refused, unless it is immediate.
 	maxKeys = 8
-	// maxCrossChain limits the former roots that a leaf leads to. A program that only knows an older one refuses it.
-	maxCrossChain = 3
 )
 
 // A Rotation says when keys are replaced.
@@ -42,11 +38,12 @@ type Rotation struct {
 // Rotate returns the record after a rotation. old is nil for the first keys.
 func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, error) {
 	root, token := proto.CloneOf(next.root), proto.CloneOf(next.token)
+	given, err := addGivenKey(old.GetGivenKeys(), root)
+	if err != nil {
+		return nil, err
+	}
 	if old == nil || r.Immediate {
-		if slices.ContainsFunc(old.GetRoots(), func(k *modelv1.ServiceKey) bool { return haveSameKey(k, root) }) {
-			return nil, errors.New("--now is to end the trust in this key; supply a CA with a new one")
-		}
-		out := &modelv1.ServiceCA{Roots: []*modelv1.ServiceKey{root}, TokenKeys: []*modelv1.ServiceKey{token}, Number: NewNumber()}
+		out := &modelv1.ServiceCA{Roots: []*modelv1.ServiceKey{root}, TokenKeys: []*modelv1.ServiceKey{token}, Number: NewNumber(), GivenKeys: given}
 		if old != nil {
 			out.DistrustedAt = r.At.UnixNano()
 		}
@@ -56,13 +53,11 @@ func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, 
 	if max(len(out.GetRoots()), len(out.GetTokenKeys())) >= maxKeys {
 		return nil, fmt.Errorf("the services still trust the keys of %d rotations, which is the limit; wait until the oldest ones end, or end all with --now", maxKeys-1)
 	}
-	if err := crossSign(root, NewestRoot(out)); err != nil {
-		return nil, err
-	}
+	last := NewestRoot(out)
 	out.Roots = succeed(out.GetRoots(), root, r.At.Add(min(maxRootDelay, r.Expiry/6)), max(r.Longest, time.Unix(0, old.GetFormerSettingsUntil()).Sub(r.At)))
 	out.TokenKeys = succeed(out.GetTokenKeys(), token, r.At.Add(tokenKeyDelay), identityspec.FileTokenLife)
-	out.Number = NewNumber()
-	return out, nil
+	out.Number, out.GivenKeys = NewNumber(), given
+	return out, crossSign(root, last)
 }
 
 // NewNumber returns ServiceCA.number after a change. It is random, so that no number returns after a restore, and small enough for
@@ -71,19 +66,14 @@ func NewNumber() uint64 {
 	return 1 + mathrand.Uint64N(1<<52) //nolint:gosec // it is no secret
 }
 
-func haveSameKey(a, b *modelv1.ServiceKey) bool {
-	all, err := x509.ParseCertificates(slices.Concat(a.GetPublic(), b.GetPublic()))
-	return err == nil && len(all) == 2 && bytes.Equal(all[0].RawSubjectPublicKeyInfo, all[1].RawSubjectPublicKeyInfo)
-}
-
 // succeed appends a key that signs from a time. What the last one signs until then is valid for at most life.
 func succeed(keys []*modelv1.ServiceKey, next *modelv1.ServiceKey, from time.Time, life time.Duration) []*modelv1.ServiceKey {
 	next.SignsFrom, keys[len(keys)-1].TrustedUntil = from.UnixNano(), from.Add(life+clockMargin).UnixNano()
 	return append(keys, next)
 }
 
-// crossSign lets the leaves of next lead to the last root, for programs that have read the roots only at their start. The chain
-// of an operator's CA stays as it is, because some verifiers try only one path.
+// crossSign lets the leaves of next lead to the last root until the trust in that ends, for programs that have not read the
+// roots again. It links no CA of an operator, whose company would then vouch for the other key, or the reverse.
 func crossSign(next, last *modelv1.ServiceKey) error {
 	if next.GetGiven() || last.GetGiven() {
 		return nil
@@ -96,13 +86,13 @@ func crossSign(next, last *modelv1.ServiceKey) error {
 	if err != nil {
 		return err
 	}
-	template := rootTemplate(root.Subject, root.NotBefore, root.NotAfter)
+	template := rootTemplate(root.Subject, root.NotBefore, time.Unix(0, last.GetTrustedUntil()))
 	template.SubjectKeyId = root.SubjectKeyId
 	cross, err := x509.CreateCertificate(rand.Reader, template, by.root, root.PublicKey, by.key)
 	if err != nil {
 		return fmt.Errorf("certify the next root for services: %w", err)
 	}
-	next.Chain = slices.Concat([][]byte{cross}, last.GetChain()[:min(len(last.GetChain()), maxCrossChain-1)])
+	next.Chain = [][]byte{cross}
 	return nil
 }
 

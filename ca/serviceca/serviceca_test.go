@@ -54,6 +54,20 @@ func verify(leaf Leaf, roots []*modelv1.ServiceKey, at time.Time) error {
 	return err
 }
 
+// verifyFromTheEnd also demands what GnuTLS and Java's SunX509 do: a root has signed the last certificate that is sent.
+func verifyFromTheEnd(leaf Leaf, roots []*modelv1.ServiceKey, at time.Time) error {
+	last := must(x509.ParseCertificate(leaf.Chain[len(leaf.Chain)-1]))
+	if !slices.ContainsFunc(Distinct(roots, at), func(root []byte) bool { return last.CheckSignatureFrom(must(x509.ParseCertificate(root))) == nil }) {
+		return errors.New("no root has signed the last certificate")
+	}
+	return verify(leaf, roots, at)
+}
+
+// verifyOutside is verify for a program with the root of a company.
+func verifyOutside(leaf Leaf, root *x509.Certificate, at time.Time) error {
+	return verify(Leaf{Chain: slices.Concat(leaf.Chain, leaf.OutsideChain)}, []*modelv1.ServiceKey{{Public: root.Raw}}, at)
+}
+
 // verifyToken asks the library with which Vault's method "jwt" checks tokens.
 func verifyToken(t *testing.T, token string, keys []*modelv1.ServiceKey, audience string, at time.Time) (map[string]any, error) {
 	t.Helper()
@@ -106,7 +120,7 @@ func TestWhatWasSignedStaysValidThroughRotations(t *testing.T) {
 		}
 		all = append(slices.DeleteFunc(all, func(s signed) bool { return !s.leaf.NotAfter.After(now) }), signed{leafOf(record, now, 24*time.Hour), tokenOf(record, now), now})
 		for _, s := range all {
-			err := verify(s.leaf, record.GetRoots(), now)
+			err := verifyFromTheEnd(s.leaf, record.GetRoots(), now)
 			if now.Sub(s.at) < time.Hour {
 				_, tokenErr := verifyToken(t, s.token, record.GetTokenKeys(), "vault", now)
 				err = errors.Join(err, tokenErr)
@@ -211,7 +225,7 @@ func TestAnIntermediateOfACompanySignsUntilItsEnd(t *testing.T) {
 	team := root.issue("team", same)
 	record := must(Rotate(rotated(nil, start, false), must(team.given(root)), Rotation{At: start, Expiry: time.Hour}))
 	at := team.cert.NotAfter.Add(-time.Minute)
-	if leaf := leafOf(record, at, time.Hour); verify(leaf, []*modelv1.ServiceKey{{Public: root.cert.Raw}}, at) != nil || !leaf.NotAfter.Equal(team.cert.NotAfter) {
+	if leaf := leafOf(record, at, time.Hour); verifyOutside(leaf, root.cert, at) != nil || !leaf.NotAfter.Equal(team.cert.NotAfter) {
 		t.Errorf("a certificate until %v does not lead to the root of the company, or outlasts its CA", leaf.NotAfter)
 	}
 	if _, err := must(NewSigner(record)).Certificate(web, &team.key.PublicKey, at.Add(time.Hour), time.Hour); err == nil || !strings.Contains(err.Error(), "has expired") {
@@ -249,25 +263,29 @@ func TestTheServicesTrustOnlyTheKeyOfASuppliedCA(t *testing.T) {
 		"the root of the company":   {must(Rotate(nil, must(root.given()), Rotation{At: start})), false},
 	} {
 		leaf := leafOf(tt.signer, start, time.Hour)
-		if err := verify(leaf, after.GetRoots(), start); (err == nil) != tt.valid {
+		if err := verifyFromTheEnd(leaf, after.GetRoots(), start); (err == nil) != tt.valid {
 			t.Errorf("a certificate of %s: error %v, want valid: %v", name, err, tt.valid)
 		}
-		if err := verify(leaf, []*modelv1.ServiceKey{{Public: root.cert.Raw}}, start); err != nil {
+		if err := verifyOutside(leaf, root.cert, start); err != nil {
 			t.Errorf("a certificate of %s does not lead to the company's root: %v", name, err)
 		}
 	}
 }
 
-func TestAnImmediateRotationRefusesAKeyThatItEnds(t *testing.T) {
+func TestAKeyCanBeSuppliedOnlyOnce(t *testing.T) {
 	t.Parallel()
 	same := func(*x509.Certificate) {}
 	root, other := companyCA{}.issue("root", same), companyCA{}.issue("other", same)
 	team := root.issue("team", same)
 	again := companyCA{must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, team.cert, other.cert, team.key.Public(), other.key)))), team.key}
 	record, keys := must(Rotate(nil, must(team.given(root)), Rotation{At: start})), must(again.given(other))
-	_, planned := Rotate(record, keys, Rotation{At: start})
-	if _, immediate := Rotate(record, keys, Rotation{At: start, Immediate: true}); planned != nil || immediate == nil {
-		t.Errorf("the same key below another root: in a planned rotation: %v; in an immediate one: %v", planned, immediate)
+	at := start.Add(48 * time.Hour)
+	for name, later := range map[string]*modelv1.ServiceCA{"at once": record, "after --now": rotated(record, start, true), "after its trust": Prune(rotated(record, start, false), at)} {
+		for _, immediate := range []bool{false, true} {
+			if _, err := Rotate(later, keys, Rotation{At: at, Immediate: immediate}); err == nil || !strings.Contains(err.Error(), "was supplied before") {
+				t.Errorf("%s, immediate %v: %v", name, immediate, err)
+			}
+		}
 	}
 }
 

@@ -32,11 +32,14 @@ type Subject struct {
 
 // A Leaf is a signed certificate.
 type Leaf struct {
-	// Chain is in DER, with the leaf first. Root verifies the leaf.
-	Chain    [][]byte
-	Root     []byte
-	Serial   *big.Int
-	NotAfter time.Time
+	// Chain is in DER, with the leaf first. Root verifies the leaf, and a trusted root the last certificate, with which GnuTLS and
+	// Java's SunX509 begin.
+	Chain [][]byte
+	Root  []byte
+	// OutsideChain leads from the leaf to the root of a supplied CA.
+	OutsideChain [][]byte
+	Serial       *big.Int
+	NotAfter     time.Time
 }
 
 // A Signer has the parsed keys of a record. Its methods are safe for concurrent use.
@@ -97,15 +100,20 @@ type issuer struct {
 	stored *modelv1.ServiceKey
 	root   *x509.Certificate
 	key    *ecdsa.PrivateKey
+	// cross is the certificate that the former root has signed for key, or nil.
+	cross *x509.Certificate
 }
 
-func parseIssuer(k *modelv1.ServiceKey) (*issuer, error) {
-	root, err := x509.ParseCertificate(k.GetPublic())
+func parseIssuer(k *modelv1.ServiceKey) (i *issuer, err error) {
+	i = &issuer{stored: k}
+	if i.root, err = x509.ParseCertificate(k.GetPublic()); err == nil && !k.GetGiven() && len(k.GetChain()) > 0 {
+		i.cross, err = x509.ParseCertificate(k.GetChain()[0])
+	}
 	if err != nil {
 		return nil, errors.New("a certificate is damaged")
 	}
-	key, err := parseKeyOf(root, k.GetPrivateKey())
-	return &issuer{k, root, key}, err
+	i.key, err = parseKeyOf(i.root, k.GetPrivateKey())
+	return i, err
 }
 
 // parseKeyOf quotes no private key in its error.
@@ -133,5 +141,12 @@ func (i *issuer) sign(who Subject, key *ecdsa.PublicKey, now time.Time, life tim
 		URIs: []*url.URL{uri}, DNSNames: who.Names.GetDnsNames(), NotBefore: now.Add(-backdate), NotAfter: notAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: leafUsages, BasicConstraintsValid: true,
 	}, i.root, key, i.key)
-	return Leaf{slices.Concat([][]byte{der}, i.stored.GetChain()), i.stored.GetPublic(), serial, notAfter}, err
+	leaf := Leaf{Chain: [][]byte{der}, Root: i.stored.GetPublic(), Serial: serial, NotAfter: notAfter}
+	switch {
+	case i.stored.GetGiven():
+		leaf.OutsideChain = i.stored.GetChain()
+	case i.cross != nil && i.cross.NotAfter.After(notAfter):
+		leaf.Chain = append(leaf.Chain, i.cross.Raw)
+	}
+	return leaf, err
 }

@@ -190,7 +190,7 @@ func (s signing) certificate(ctx context.Context, publicKey []byte, life time.Du
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
 	}
 	s.log(ctx, "certificate", hex.EncodeToString(leaf.Serial.Bytes()), leaf.NotAfter)
-	return &workloadv1.Certificate{Chain: leaf.Chain, Root: leaf.Root, Lifetime: int64(leaf.NotAfter.Sub(s.now))}, nil
+	return &workloadv1.Certificate{Chain: leaf.Chain, OutsideChain: leaf.OutsideChain, Root: leaf.Root, Lifetime: int64(leaf.NotAfter.Sub(s.now))}, nil
 }
 
 func (s signing) token(ctx context.Context, audience []string, life time.Duration) (string, error) {

@@ -316,8 +316,10 @@ type ServiceCA struct {
 	DistrustedAt int64 `protobuf:"varint,4,opt,name=distrusted_at,json=distrustedAt,proto3" json:"distrusted_at,omitempty"`
 	// No certificate that was signed under former settings is valid after this time.
 	FormerSettingsUntil int64 `protobuf:"varint,5,opt,name=former_settings_until,json=formerSettingsUntil,proto3" json:"former_settings_until,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// SHA-256 of the public key of each CA that an operator has supplied, the oldest first. None can be supplied again.
+	GivenKeys     [][]byte `protobuf:"bytes,6,rep,name=given_keys,json=givenKeys,proto3" json:"given_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceCA) Reset() {
@@ -385,6 +387,13 @@ func (x *ServiceCA) GetFormerSettingsUntil() int64 {
 	return 0
 }
 
+func (x *ServiceCA) GetGivenKeys() [][]byte {
+	if x != nil {
+		return x.GivenKeys
+	}
+	return nil
+}
+
 // A ServiceKey signs certificates or tokens. Its times are those of the leader's clock.
 type ServiceKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -392,8 +401,8 @@ type ServiceKey struct {
 	Public []byte `protobuf:"bytes,1,opt,name=public,proto3" json:"public,omitempty"`
 	// PKCS#8. It never leaves the managers, and the leader deletes it when a newer key signs.
 	PrivateKey []byte `protobuf:"bytes,2,opt,name=private_key,json=privateKey,proto3" json:"private_key,omitempty"`
-	// DER certificates that follow a leaf. For a root of the swarm, they lead to former roots. For a CA of an operator, they lead
-	// to the root of that CA, which only verifiers outside the swarm trust.
+	// DER certificates of this key. For a root of the swarm, the one that the former root has signed. For a CA of an operator, those
+	// that lead to the root of that CA, which only verifiers outside the swarm trust.
 	Chain [][]byte `protobuf:"bytes,3,rep,name=chain,proto3" json:"chain,omitempty"`
 	// An operator has supplied the CA.
 	Given     bool  `protobuf:"varint,4,opt,name=given,proto3" json:"given,omitempty"`
@@ -719,14 +728,16 @@ const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x16\n" +
 	"\x06expiry\x18\x02 \x01(\x03R\x06expiry\x12\x18\n" +
 	"\areserve\x18\x03 \x01(\x03R\areserve\x12!\n" +
-	"\ftoken_issuer\x18\x04 \x01(\tR\vtokenIssuer\"\xe7\x01\n" +
+	"\ftoken_issuer\x18\x04 \x01(\tR\vtokenIssuer\"\x86\x02\n" +
 	"\tServiceCA\x12/\n" +
 	"\x05roots\x18\x01 \x03(\v2\x19.skep.model.v1.ServiceKeyR\x05roots\x128\n" +
 	"\n" +
 	"token_keys\x18\x02 \x03(\v2\x19.skep.model.v1.ServiceKeyR\ttokenKeys\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12#\n" +
 	"\rdistrusted_at\x18\x04 \x01(\x03R\fdistrustedAt\x122\n" +
-	"\x15former_settings_until\x18\x05 \x01(\x03R\x13formerSettingsUntil\"\xb5\x01\n" +
+	"\x15former_settings_until\x18\x05 \x01(\x03R\x13formerSettingsUntil\x12\x1d\n" +
+	"\n" +
+	"given_keys\x18\x06 \x03(\fR\tgivenKeys\"\xb5\x01\n" +
 	"\n" +
 	"ServiceKey\x12\x16\n" +
 	"\x06public\x18\x01 \x01(\fR\x06public\x12\x1f\n" +

@@ -182,7 +182,9 @@ type Certificate struct {
 	// DER of the trusted root to which it leads.
 	Root []byte `protobuf:"bytes,2,opt,name=root,proto3" json:"root,omitempty"`
 	// Time from its signature to its end, in nanoseconds. A node needs no correct clock with it.
-	Lifetime      int64 `protobuf:"varint,3,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	Lifetime int64 `protobuf:"varint,3,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	// DER certificates that lead from the leaf to the root of a supplied CA, for verifiers outside the swarm.
+	OutsideChain  [][]byte `protobuf:"bytes,4,rep,name=outside_chain,json=outsideChain,proto3" json:"outside_chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +238,13 @@ func (x *Certificate) GetLifetime() int64 {
 		return x.Lifetime
 	}
 	return 0
+}
+
+func (x *Certificate) GetOutsideChain() [][]byte {
+	if x != nil {
+		return x.OutsideChain
+	}
+	return nil
 }
 
 // TaskState is the file in memory with which the next daemon of a node continues.
@@ -626,11 +635,12 @@ const file_skep_workload_v1_workload_proto_rawDesc = "" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x1a=\n" +
 	"\x0fFileTokensEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"x\n" +
 	"\vCertificate\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\fR\x04root\x12\x1a\n" +
-	"\blifetime\x18\x03 \x01(\x03R\blifetime\"\xf2\x04\n" +
+	"\blifetime\x18\x03 \x01(\x03R\blifetime\x12#\n" +
+	"\routside_chain\x18\x04 \x03(\fR\foutsideChain\"\xf2\x04\n" +
 	"\tTaskState\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.skep.model.v1.ServiceIdentityR\bsettings\x120\n" +
 	"\x06owners\x18\x02 \x01(\v2\x18.skep.workload.v1.OwnersR\x06owners\x120\n" +
