@@ -10,6 +10,9 @@ if [ "$0" = "${BASH_SOURCE[0]}" ]; then
 	T=120 must 'installs, starts, and creates a swarm' 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep && ctl swarm init --default-network host'
 fi
 program='pgrep -fx "sleep 7654321"'
+# Without KVM, a restart of the only manager can take longer than the default lease.
+lease=40
+must 'the lease is longer' "ctl swarm update --lease ${lease}s"
 must 'an exclusive service runs' 'ctl service create -q --name only --exclusive --cap-add SYS_PTRACE --network host --update-monitor 1s --stop-grace-period 1s alpine sleep 7654321'
 must 'its guard is process 1' 'ctl exec only.1 cat /proc/1/cmdline | tr "\0" " " | grep "^skep-guard "'
 # AppArmor refuses even to list the directory. Without AppArmor, it has only the program of the guard.
@@ -20,12 +23,13 @@ token=$(vm 'ctl service fence only.1')
 must 'a container dies with its guard' "was=\$($program) && kill -9 \$(pgrep -fx 'skep-guard guard run') && for i in \$(seq 20); do [ -d /proc/\$was ] || exit 0; sleep 0.1; done; exit 1"
 until_vm 'its successor has a greater fencing token' "[ \"\$(ctl service fence only.1)\" -gt '$token' ] && $program"
 must 'the reason is known' 'ctl explain only | grep "only.1: it runs, after a failure"'
-was=$(vm "$program"); must 'a restart of the daemon adopts the container, whose lease is renewed' "systemctl restart skep && sleep 20 && [ \"\$($program)\" = '$was' ]"
-must 'the container runs on when the daemon stops, and ends with its lease' "systemctl stop skep && sleep 5 && [ \"\$($program)\" = '$was' ] && sleep 12 && ! $program"
+was=$(vm "$program"); T=120 must 'a restart of the daemon adopts the container, whose lease is renewed' "systemctl restart skep && sleep $((lease + 10)) && [ \"\$($program)\" = '$was' ]"
+T=120 must 'the container runs on when the daemon stops, and ends with its lease' "systemctl stop skep && sleep 5 && [ \"\$($program)\" = '$was' ] && sleep $((lease + 2)) && ! $program"
 must 'the daemon starts again' 'systemctl start skep'
 until_vm 'the service gets another container' "$program"
 must 'its end is known' 'ctl service ps --no-trunc only | grep "the managers did not confirm its node in time"'
 must 'the service is removed' "ctl service rm only && for i in \$(seq 100); do $program || exit 0; sleep 0.3; done; exit 1"
+must 'the lease is the default again' 'ctl swarm update --lease 10s'
 if [ "$0" = "${BASH_SOURCE[0]}" ]; then
 	./machine.sh off "$n"
 	finish
