@@ -35,11 +35,12 @@ func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.
 		m, backups := c.managers(1, nil)[0], t.TempDir()
 		ws := c.workers(2, m)
 		m.restartWithBackupCommand(`/bin/cat > "` + backups + `/$SKEP_BACKUP_NAME"`)
+		p := m.addPlatform(asViewer) // before the first backup
 		m.updateSettings(&modelv1.ClusterSpec{
 			RootRotation: int64(month), ManagerCertExpiry: int64(month), // it cannot renew while it is off
 			Backup: &modelv1.BackupSchedule{Every: int64(3 * month), Recipients: []string{backupRecipient}},
 		})
-		p, traveller := m.addPlatform(asViewer), c.jobWith(m.user(jobContext, asViewer, 3*month))
+		traveller := c.jobWith(m.user(jobContext, asViewer, 3*month))
 		rotations, waitedFor, running := map[string]bool{}, map[string]bool{}, c.hosts
 		for n := range weeks {
 			for _, h := range running {
