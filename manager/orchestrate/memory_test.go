@@ -117,3 +117,15 @@ func TestANodeThatRunsATaskAgainIsNoLastChoice(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLastAttemptIsNeededWhileItsSuccessorLives(t *testing.T) {
+	t.Parallel()
+	stillStopping := newTask(2, 1, heldSuccessor, revision(2), desired(taskstate.Shutdown))
+	lastAttempt := newTask(3, 1, heldSuccessor, revision(3), shutDown)
+	incumbent := newTask(1, 1, func(t *Task) { t.Role = roleIncumbent })
+	r := Plan(Situation{Service: svc(1), Nodes: nodes(), Now: epoch, Holds: true, Remembers: true,
+		Tasks: []Task{incumbent, stillStopping, lastAttempt, newTask(4, 1, heldSuccessor, revision(3))}})
+	if !slices.Equal(r.Needed, []id.ID{lastAttempt.ID}) {
+		t.Errorf("the needed tasks are %v, want %v, which hides the older attempt", r.Needed, lastAttempt.ID)
+	}
+}

@@ -153,7 +153,7 @@ func (p *planner) planService() {
 	}
 	p.giveTurns()
 	for _, s := range p.wanted {
-		p.keep(s.incumbent, s.attempt, s.failure)
+		p.keep(s.incumbent, s.attempt, s.remembered, s.failure)
 		p.planSlot(s)
 	}
 	sortSlotPlans(p.result.Slots)

@@ -19,6 +19,9 @@ type slot struct {
 	incumbent *Task
 	// successor is the live task that is to take over, and attempt the last one that has ended before it did.
 	successor, attempt *Task
+	// remembered is the attempt that the successor has replaced. If it were deleted, an older task that is still stopping would
+	// become the attempt.
+	remembered *Task
 	// stopping is true if the container of a task that must end may still run.
 	stopping bool
 	// onFaultyNode is true if a task that has not ended is on a node with a condition.
@@ -92,6 +95,7 @@ func (s *slot) add(t *Task) {
 		if s.successor = t; s.attempt != nil && s.attempt.Revision != t.Revision {
 			return
 		}
+		s.remembered = s.attempt
 	case t.Role != roleIncumbent:
 		s.attempt = t
 		return
