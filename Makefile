@@ -442,10 +442,11 @@ stability: lab-packages build runtime ## run three managers on a busy disk for F
 SEED     ?= 0
 DURATION ?= 1h
 
+# The disks are mounted in a namespace of their own. A copy of the mount in another namespace would prevent the repair of a disk.
 soak: lab-packages build runtime ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
 	@$(PRODUCT) $(GO) test -count=1 ./integration/cmd/soak
 	@$(PRODUCT) $(GO) build -o bin/soak ./integration/cmd/soak
-	@bin/soak -bin $(CURDIR)/bin/ctl -for $(DURATION) -seed $(SEED)
+	@unshare --mount bin/soak -bin $(CURDIR)/bin/ctl -for $(DURATION) -seed $(SEED)
 
 soak-short: ## soak for 90 seconds
 	$(call phase,soak,$(MAKE) --no-print-directory soak DURATION=90s)
