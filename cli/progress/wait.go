@@ -201,14 +201,13 @@ func (s *stability) lastFailure(r Report) string {
 // update returns the remaining time and whether the service is stable.
 func (s *stability) update(r Report, monitor time.Duration, now time.Time) (left time.Duration, stable bool) {
 	s.reason = cmp.Or(r.failure, s.reason)
-	if !r.Converged {
-		s.failed = s.failed || !s.since.IsZero()
+	if !r.Converged || s.tasks != r.tasks { // other tasks can have replaced some that failed between two messages
+		// A new global service has no task until the leader has counted its nodes.
+		s.failed = s.failed || !s.since.IsZero() && s.tasks != ""
 		s.since = time.Time{}
-		return 0, false
 	}
-	if s.tasks != r.tasks { // other tasks have replaced some that failed between two messages
-		s.failed = s.failed || !s.since.IsZero()
-		s.since = time.Time{}
+	if !r.Converged {
+		return 0, false
 	}
 	if s.since.IsZero() {
 		s.since, s.tasks = now, r.tasks

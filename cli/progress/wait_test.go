@@ -82,6 +82,16 @@ func TestFailureRestartsMonitoring(t *testing.T) {
 	}
 }
 
+func TestTheFirstTasksOfAServiceAreNoFailure(t *testing.T) {
+	none := modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED
+	up := completeMessage(service(1, 1, 1, none), task(1, 1, taskstate.Running, taskstate.Running, ""))
+	printed, _, err := wait(t, time.Hour, progress.Goal{}, step{m: completeMessage(service(0, 1, 1, none))},
+		step{after: time.Second, m: completeMessage(service(1, 1, 1, none))}, step{after: time.Second, m: up})
+	if err != nil || strings.Contains(printed, "failure") || !strings.Contains(printed, "1/1: running") {
+		t.Errorf("%v, printed:\n%s", err, printed)
+	}
+}
+
 func TestCompletedUpdateIsNotMonitoredAgain(t *testing.T) {
 	over := completeMessage(service(1, 2, 2, modelv1.UpdateState_UPDATE_STATE_COMPLETED), task(1, 2, taskstate.Running, taskstate.Running, ""))
 	_, took, err := wait(t, time.Hour, progress.Goal{Update: true}, step{m: over})
