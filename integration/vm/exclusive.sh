@@ -26,7 +26,7 @@ must 'the reason is known' 'ctl explain only | grep "only.1: it runs, after a fa
 was=$(vm "$program"); T=120 must 'a restart of the daemon adopts the container, whose lease is renewed' "systemctl restart skep && sleep $((lease + 10)) && [ \"\$($program)\" = '$was' ]"
 T=120 must 'the container runs on when the daemon stops, and ends with its lease' "systemctl stop skep && sleep 5 && [ \"\$($program)\" = '$was' ] && sleep $((lease + 2)) && ! $program"
 must 'the daemon starts again' 'systemctl start skep'
-until_vm 'the service gets another container' "$program"
+T=$((lease + 120)) until_vm 'the service gets another container' "$program" 300 # the new leader waits for a whole lease
 must 'its end is known' 'ctl service ps --no-trunc only | grep "the managers did not confirm its node in time"'
 must 'the service is removed' "ctl service rm only && for i in \$(seq 100); do $program || exit 0; sleep 0.3; done; exit 1"
 must 'the lease is the default again' 'ctl swarm update --lease 10s'
