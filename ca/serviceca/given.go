@@ -48,7 +48,7 @@ func GivenKeys(chain [][]byte, key sealed.Secret, names *modelv1.ServiceNames, n
 		return Keys{}, fmt.Errorf("create a root for its key: %w", err)
 	}
 	if err := testGiven(root, certs, names, now); err != nil {
-		return Keys{}, fmt.Errorf("a certificate that it signs for %s is not valid: %w", names.GetSpiffeId(), err)
+		return Keys{}, fmt.Errorf("a certificate that it signs for %s is not valid: %w; want every CA up to the root, each for servers and clients", names.GetSpiffeId(), err)
 	}
 	return withTokenKey(root)
 }
@@ -58,6 +58,7 @@ func GivenKeys(chain [][]byte, key sealed.Secret, names *modelv1.ServiceNames, n
 func selfSign(cert *x509.Certificate, key *ecdsa.PrivateKey, notBefore, notAfter time.Time) ([]byte, error) {
 	template := rootTemplate(cert.Subject, notBefore, notAfter)
 	template.RawSubject, template.SubjectKeyId = cert.RawSubject, cert.SubjectKeyId
+	template.MaxPathLenZero = true // no CA below it signs for the services
 	return x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 }
 
@@ -72,7 +73,7 @@ func addGivenKey(former [][]byte, next *modelv1.ServiceKey) ([][]byte, error) {
 	}
 	digest := sha256.Sum256(root.RawSubjectPublicKeyInfo)
 	if slices.ContainsFunc(former, func(known []byte) bool { return bytes.Equal(known, digest[:]) }) {
-		return nil, fmt.Errorf("the key of %q was supplied before; supply a CA with a new one", root.Subject)
+		return nil, fmt.Errorf("the key of %q was supplied before, and can still be in use; to replace it, supply a CA with a new one", root.Subject)
 	}
 	return slices.Concat(former[max(0, len(former)+1-maxGivenKeys):], [][]byte{digest[:]}), nil
 }

@@ -51,13 +51,16 @@ func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, 
 	}
 	out := Prune(old, r.At)
 	if max(len(out.GetRoots()), len(out.GetTokenKeys())) >= maxKeys {
-		return nil, fmt.Errorf("the services still trust the keys of %d rotations, which is the limit; wait until the oldest ones end, or end all with --now", maxKeys-1)
+		return nil, fmt.Errorf("the services still trust the keys of %d rotations, which is the limit; wait until %s, or end all with --now", maxKeys-1,
+			time.Unix(0, max(out.GetRoots()[0].GetTrustedUntil(), out.GetTokenKeys()[0].GetTrustedUntil())).UTC().Format(time.RFC3339))
 	}
 	last := NewestRoot(out)
-	out.Roots = succeed(out.GetRoots(), root, r.At.Add(min(maxRootDelay, r.Expiry/6)), max(r.Longest, time.Unix(0, old.GetFormerSettingsUntil()).Sub(r.At)))
+	// A task with only the former root lasts for one lifetime, and the certificate that a peer gets at its end for another.
+	longest := max(r.Longest, time.Unix(0, old.GetFormerSettingsUntil()).Sub(r.At))
+	out.Roots = succeed(out.GetRoots(), root, r.At.Add(min(maxRootDelay, r.Expiry/6)), 2*longest)
 	out.TokenKeys = succeed(out.GetTokenKeys(), token, r.At.Add(tokenKeyDelay), identityspec.FileTokenLife)
 	out.Number, out.GivenKeys = NewNumber(), given
-	return out, crossSign(root, last)
+	return out, crossSign(root, last, r.At)
 }
 
 // NewNumber returns ServiceCA.number after a change. It is random, so that no number returns after a restore, and small enough for
@@ -66,15 +69,15 @@ func NewNumber() uint64 {
 	return 1 + mathrand.Uint64N(1<<52) //nolint:gosec // it is no secret
 }
 
-// succeed appends a key that signs from a time. What the last one signs until then is valid for at most life.
-func succeed(keys []*modelv1.ServiceKey, next *modelv1.ServiceKey, from time.Time, life time.Duration) []*modelv1.ServiceKey {
-	next.SignsFrom, keys[len(keys)-1].TrustedUntil = from.UnixNano(), from.Add(life+clockMargin).UnixNano()
+// succeed appends a key that signs from a time. The last one stays trusted for overlap after that.
+func succeed(keys []*modelv1.ServiceKey, next *modelv1.ServiceKey, from time.Time, overlap time.Duration) []*modelv1.ServiceKey {
+	next.SignsFrom, keys[len(keys)-1].TrustedUntil = from.UnixNano(), from.Add(overlap+clockMargin).UnixNano()
 	return append(keys, next)
 }
 
-// crossSign lets the leaves of next lead to the last root until the trust in that ends, for programs that have not read the
+// crossSign lets the leaves of next lead to each former root until the trust in that ends, for programs that have not read the
 // roots again. It links no CA of an operator, whose company would then vouch for the other key, or the reverse.
-func crossSign(next, last *modelv1.ServiceKey) error {
+func crossSign(next, last *modelv1.ServiceKey, now time.Time) error {
 	if next.GetGiven() || last.GetGiven() {
 		return nil
 	}
@@ -92,7 +95,7 @@ func crossSign(next, last *modelv1.ServiceKey) error {
 	if err != nil {
 		return fmt.Errorf("certify the next root for services: %w", err)
 	}
-	next.Chain = [][]byte{cross}
+	next.Chain = append([][]byte{cross}, by.crossChainAt(now)...)
 	return nil
 }
 

@@ -7,8 +7,11 @@
 //
 // Package manager/keys/servicekeys stores the record, and package manager/workload decides for which tasks it signs.
 //
-// Invariants: a key stays trusted for as long as something that it has signed is valid, except after an immediate rotation. No
-// function changes its arguments.
+// Invariants:
+//   - A key stays trusted for as long as something that it has signed is valid, except after an immediate rotation.
+//   - Through other rotations between generated roots, a task accepts all valid certificates for as long as its own is valid, also if it
+//     has only the roots of the time when it got that.
+//   - No function changes its arguments.
 package serviceca
 
 import (

@@ -130,8 +130,40 @@ func TestWhatWasSignedStaysValidThroughRotations(t *testing.T) {
 			}
 		}
 	}
-	if record = Prune(record, now.Add(26*time.Hour)); len(record.GetRoots()) != 1 || len(record.GetTokenKeys()) != 1 || rotations < 5 {
+	if record = Prune(record, now.Add(50*time.Hour)); len(record.GetRoots()) != 1 || len(record.GetTokenKeys()) != 1 || rotations < 5 {
 		t.Errorf("%d roots and %d keys are left after %d rotations", len(record.GetRoots()), len(record.GetTokenKeys()), rotations)
+	}
+}
+
+// TestTasksThatKeepTheirFirstFilesAcceptEachOther stands for programs that read their files once, and for nodes without a manager.
+func TestTasksThatKeepTheirFirstFilesAcceptEachOther(t *testing.T) {
+	t.Parallel()
+	type task struct {
+		leaf  Leaf
+		roots []*modelv1.ServiceKey
+		step  int
+	}
+	for _, longest := range []time.Duration{24 * time.Hour, 720 * time.Hour} {
+		rng, now, record := mathrand.New(mathrand.NewPCG(3, uint64(longest))), start, rotated(nil, start, false)
+		var running []task
+		longestChain := 0
+		for step := range 60 {
+			now = now.Add([]time.Duration{time.Minute, 11 * time.Minute, longest / 12, longest / 3}[rng.IntN(4)])
+			if record = Prune(record, now); rng.IntN(6) == 0 && len(record.GetRoots()) < maxKeys {
+				record = must(Rotate(record, must(NewKeys(now)), Rotation{At: now, Expiry: time.Hour, Longest: longest}))
+			}
+			next := task{leafOf(record, now, []time.Duration{time.Hour, longest}[rng.IntN(2)]), record.GetRoots(), step}
+			running = append(slices.DeleteFunc(running, func(o task) bool { return !o.leaf.NotAfter.After(now) }), next)
+			longestChain = max(longestChain, len(next.leaf.Chain))
+			for _, peer := range running {
+				if err := errors.Join(verifyFromTheEnd(next.leaf, peer.roots, now), verifyFromTheEnd(peer.leaf, next.roots, now)); err != nil {
+					t.Fatalf("lifetime %v, the tasks of the steps %d and %d: %v", longest, peer.step, step, err)
+				}
+			}
+		}
+		if longestChain < 3 {
+			t.Errorf("lifetime %v: no rotations have overlapped", longest)
+		}
 	}
 }
 
@@ -186,8 +218,8 @@ func TestTooManyRotationsAreRefusedAndNoPrivateKeyIsPublic(t *testing.T) {
 	for range maxKeys - 1 {
 		record = must(Rotate(record, keys, Rotation{At: start, Expiry: time.Hour}))
 	}
-	if _, err := Rotate(record, keys, Rotation{At: start}); err == nil {
-		t.Errorf("a swarm trusts more than %d roots", maxKeys)
+	if _, err := Rotate(record, keys, Rotation{At: start}); err == nil || !strings.Contains(err.Error(), "wait until 2030-01-02T02:00:00Z") {
+		t.Errorf("the rotation after %d roots: %v", maxKeys, err)
 	}
 	shown := string(must(proto.Marshal(Public(record)))) + string(must(proto.Marshal(Bundle(&modelv1.Cluster{ServiceCa: record}))))
 	if strings.Contains(shown, string(keys.root.GetPrivateKey())) || strings.Contains(shown, string(keys.token.GetPrivateKey())) {
@@ -231,6 +263,9 @@ func TestAnIntermediateOfACompanySignsUntilItsEnd(t *testing.T) {
 	if _, err := must(NewSigner(record)).Certificate(web, &team.key.PublicKey, at.Add(time.Hour), time.Hour); err == nil || !strings.Contains(err.Error(), "has expired") {
 		t.Errorf("an expired CA: %v", err)
 	}
+	if leaf := leafOf(rotated(record, at, false), at, time.Hour); !leaf.NotAfter.Equal(at.Add(time.Hour)) {
+		t.Errorf("after a rotation, a certificate ends with the former CA at %v", leaf.NotAfter)
+	}
 	for want, chain := range map[string][]companyCA{
 		"is no root":             {team},
 		"want the ECDSA key":     {{team.cert, root.key}, root},
@@ -269,6 +304,10 @@ func TestTheServicesTrustOnlyTheKeyOfASuppliedCA(t *testing.T) {
 		if err := verifyOutside(leaf, root.cert, start); err != nil {
 			t.Errorf("a certificate of %s does not lead to the company's root: %v", name, err)
 		}
+	}
+	below := leafOf(must(Rotate(nil, must(next.issue("below", same).given(next, root)), Rotation{At: start})), start, time.Hour)
+	if below.Chain = append(below.Chain, below.OutsideChain[0]); verify(below, after.GetRoots(), start) == nil {
+		t.Error("a CA below the supplied one signs for the services")
 	}
 }
 

@@ -75,12 +75,12 @@ func NewSigner(record *modelv1.ServiceCA) (s *Signer, err error) {
 	return s, nil
 }
 
-// Certificate signs a public key for a task. The certificate ends before life if its CA does. If it would outlast the trust in the
-// root whose time it is, the next one signs already.
+// Certificate signs a public key for a task. The certificate ends before life if its CA does. If it would outlast the root whose time
+// it is, or the trust in that, the newest one signs already.
 func (s *Signer) Certificate(who Subject, key *ecdsa.PublicKey, now time.Time, life time.Duration) (Leaf, error) {
 	roots := s.record.GetRoots()
 	i := signing(roots, now)
-	if len(Trusted(roots[i:i+1], now.Add(life))) == 0 {
+	if end := now.Add(life); len(Trusted(roots[i:i+1], end)) == 0 || s.issuers[i].root.NotAfter.Before(end) {
 		i = len(roots) - 1
 	}
 	return s.issuers[i].sign(who, key, now, life)
@@ -100,20 +100,31 @@ type issuer struct {
 	stored *modelv1.ServiceKey
 	root   *x509.Certificate
 	key    *ecdsa.PrivateKey
-	// cross is the certificate that the former root has signed for key, or nil.
-	cross *x509.Certificate
+	// crossChain leads from key to the former roots, the newest first.
+	crossChain []*x509.Certificate
 }
 
 func parseIssuer(k *modelv1.ServiceKey) (i *issuer, err error) {
 	i = &issuer{stored: k}
-	if i.root, err = x509.ParseCertificate(k.GetPublic()); err == nil && !k.GetGiven() && len(k.GetChain()) > 0 {
-		i.cross, err = x509.ParseCertificate(k.GetChain()[0])
+	if i.root, err = x509.ParseCertificate(k.GetPublic()); err == nil && !k.GetGiven() {
+		i.crossChain, err = x509.ParseCertificates(slices.Concat(k.GetChain()...))
 	}
 	if err != nil {
 		return nil, errors.New("a certificate is damaged")
 	}
 	i.key, err = parseKeyOf(i.root, k.GetPrivateKey())
 	return i, err
+}
+
+// crossChainAt returns the beginning of the cross chain that is still valid at a time, in DER.
+func (i *issuer) crossChainAt(at time.Time) (chain [][]byte) {
+	for _, c := range i.crossChain {
+		if !c.NotAfter.After(at) {
+			break
+		}
+		chain = append(chain, c.Raw)
+	}
+	return chain
 }
 
 // parseKeyOf quotes no private key in its error.
@@ -141,12 +152,9 @@ func (i *issuer) sign(who Subject, key *ecdsa.PublicKey, now time.Time, life tim
 		URIs: []*url.URL{uri}, DNSNames: who.Names.GetDnsNames(), NotBefore: now.Add(-backdate), NotAfter: notAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: leafUsages, BasicConstraintsValid: true,
 	}, i.root, key, i.key)
-	leaf := Leaf{Chain: [][]byte{der}, Root: i.stored.GetPublic(), Serial: serial, NotAfter: notAfter}
-	switch {
-	case i.stored.GetGiven():
+	leaf := Leaf{Chain: append([][]byte{der}, i.crossChainAt(notAfter)...), Root: i.stored.GetPublic(), Serial: serial, NotAfter: notAfter}
+	if i.stored.GetGiven() {
 		leaf.OutsideChain = i.stored.GetChain()
-	case i.cross != nil && i.cross.NotAfter.After(notAfter):
-		leaf.Chain = append(leaf.Chain, i.cross.Raw)
 	}
 	return leaf, err
 }

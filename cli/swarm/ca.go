@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
-	"github.com/skep-project/skep/internal/textfile"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -172,7 +171,7 @@ func readKey(path string) (key []byte, err error) {
 
 // readPEM reads a file that must contain exactly one PEM block.
 func readPEM(path string) (*pem.Block, error) {
-	text, err := textfile.Read(path, maxPEM)
+	text, err := readPEMText(path)
 	if err != nil {
 		return nil, err
 	}

@@ -83,7 +83,7 @@ func parseExternal(text string) (*modelv1.ExternalCA, error) {
 
 // readCertificates reads the certificates of a PEM file and returns them as DER.
 func readCertificates(path string) (out [][]byte, err error) {
-	text, err := textfile.Read(path, maxPEM)
+	text, err := readPEMText(path)
 	if err != nil {
 		return nil, err
 	}
@@ -99,6 +99,15 @@ func readCertificates(path string) (out [][]byte, err error) {
 		}
 		out, text = append(out, block.Bytes), rest
 	}
+}
+
+// readPEMText reads a file with certificates or a key.
+func readPEMText(path string) ([]byte, error) {
+	text, err := textfile.Read(path, maxPEM)
+	if errors.Is(err, textfile.ErrEncoding) {
+		return nil, fmt.Errorf("%s: it is no text in PEM format; convert a file in DER with openssl", path)
+	}
+	return text, err
 }
 
 // readAuthKey reads the key for authenticated signing, in hex as in cfssl's

@@ -30,7 +30,7 @@ func serviceCA(s *iostreams.Streams) *cli.Command {
 		Name:  "service-ca",
 		Usage: "show or rotate the keys that sign for services with --identity",
 		Description: "The command prints the root certificates that the services trust. A rotation adds a root and a key for tokens. " +
-			"The root signs after at most 10 minutes and the key after 24 hours; the former ones stay trusted until all that they have signed has expired. " +
+			"The root signs after at most 10 minutes and the key after 24 hours; the former ones stay trusted for as long as tasks need them, by default for 49 hours. " +
 			"With --now, connections between services fail until the nodes of both have renewed their certificates.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "rotate", Usage: "replace the root and the key for tokens, or create the first ones"},

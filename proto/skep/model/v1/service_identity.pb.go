@@ -401,7 +401,7 @@ type ServiceKey struct {
 	Public []byte `protobuf:"bytes,1,opt,name=public,proto3" json:"public,omitempty"`
 	// PKCS#8. It never leaves the managers, and the leader deletes it when a newer key signs.
 	PrivateKey []byte `protobuf:"bytes,2,opt,name=private_key,json=privateKey,proto3" json:"private_key,omitempty"`
-	// DER certificates of this key. For a root of the swarm, the one that the former root has signed. For a CA of an operator, those
+	// DER certificates of this key. For a root of the swarm, those that lead to the former roots. For a CA of an operator, those
 	// that lead to the root of that CA, which only verifiers outside the swarm trust.
 	Chain [][]byte `protobuf:"bytes,3,rep,name=chain,proto3" json:"chain,omitempty"`
 	// An operator has supplied the CA.
