@@ -50,9 +50,9 @@ func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, 
 		return out, nil
 	}
 	out := Prune(old, r.At)
-	if max(len(out.GetRoots()), len(out.GetTokenKeys())) >= maxKeys {
+	if until := max(fullUntil(out.GetRoots()), fullUntil(out.GetTokenKeys())); until != 0 {
 		return nil, fmt.Errorf("the services still trust the keys of %d rotations, which is the limit; wait until %s, or end all with --now", maxKeys-1,
-			time.Unix(0, max(out.GetRoots()[0].GetTrustedUntil(), out.GetTokenKeys()[0].GetTrustedUntil())).UTC().Format(time.RFC3339))
+			time.Unix(0, until).UTC().Format(time.RFC3339))
 	}
 	last := NewestRoot(out)
 	// A task with only the former root lasts for one lifetime, and the certificate that a peer gets at its end for another.
@@ -61,6 +61,15 @@ func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, 
 	out.TokenKeys = succeed(out.GetTokenKeys(), token, r.At.Add(tokenKeyDelay), identityspec.FileTokenLife)
 	out.Number, out.GivenKeys = NewNumber(), given
 	return out, crossSign(root, last, r.At)
+}
+
+// fullUntil returns the time at which there is room for another key, or 0 if there is room now.
+func fullUntil(keys []*modelv1.ServiceKey) int64 {
+	if len(keys) < maxKeys {
+		return 0
+	}
+	former := keys[:len(keys)-1]
+	return slices.MinFunc(former, func(a, b *modelv1.ServiceKey) int { return cmp.Compare(a.GetTrustedUntil(), b.GetTrustedUntil()) }).GetTrustedUntil()
 }
 
 // NewNumber returns ServiceCA.number after a change. It is random, so that no number returns after a restore, and small enough for

@@ -10,7 +10,7 @@
 // Invariants:
 //   - A key stays trusted for as long as something that it has signed is valid, except after an immediate rotation.
 //   - Through other rotations between generated roots, a task accepts all valid certificates for as long as its own is valid, also if it
-//     has only the roots of the time when it got that.
+//     has only the roots of the time when it got that. A lifetime that is raised after the rotation is not covered.
 //   - No function changes its arguments.
 package serviceca
 

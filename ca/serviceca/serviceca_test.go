@@ -215,8 +215,8 @@ func TestAnImmediateRotationEndsTheTrustAlsoOnNodes(t *testing.T) {
 func TestTooManyRotationsAreRefusedAndNoPrivateKeyIsPublic(t *testing.T) {
 	t.Parallel()
 	record, keys := rotated(nil, start, false), must(NewKeys(start))
-	for range maxKeys - 1 {
-		record = must(Rotate(record, keys, Rotation{At: start, Expiry: time.Hour}))
+	for _, longest := range [maxKeys - 1]time.Duration{720 * time.Hour} {
+		record = must(Rotate(record, keys, Rotation{At: start, Expiry: time.Hour, Longest: longest}))
 	}
 	if _, err := Rotate(record, keys, Rotation{At: start}); err == nil || !strings.Contains(err.Error(), "wait until 2030-01-02T02:00:00Z") {
 		t.Errorf("the rotation after %d roots: %v", maxKeys, err)
