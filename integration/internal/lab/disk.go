@@ -95,9 +95,12 @@ func (h *Host) FillDisk(leave int64) error {
 	return nil
 }
 
-// EmptyDisk frees the space that FillDisk used.
+// EmptyDisk frees the space that FillDisk used. It stays free if the disk fails next.
 func (h *Host) EmptyDisk() error {
 	err := os.Remove(filepath.Join(h.stateDir(), fillerName))
+	if err == nil {
+		err = withDirFD(h.stateDir(), unix.Fsync)
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("lab: empty the disk of %s: %w", h.Name(), err)
 	}
