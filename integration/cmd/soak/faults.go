@@ -238,12 +238,13 @@ func stepClocks(n *nemesis, ctx context.Context, victims []*cluster.Member) (fun
 
 // copyBack copies a manager's log, lets the manager continue, and then replaces the log
 // with the copy. The manager must report that it must rejoin, and must work again after
-// that.
+// that. Only the leader knows what the manager has acknowledged, so after an election it may catch up instead.
 func copyBack(n *nemesis, ctx context.Context, victims []*cluster.Member) (func(context.Context) error, error) {
 	v := victims[0]
 	if err := n.AwaitReady(ctx, recoveryTimeout); err != nil { // otherwise the swarm may lose its quorum
 		return nil, err
 	}
+	elections := n.Elections()
 	swap := func(ctx context.Context, line string) error {
 		err := v.KillDaemon(ctx)
 		if err == nil {
@@ -255,7 +256,8 @@ func copyBack(n *nemesis, ctx context.Context, victims []*cluster.Member) (func(
 		if err := swap(ctx, "cd /var/lib/skep && rm -rf raft && mv copy raft"); err != nil {
 			return err
 		}
-		return n.Rejoin(ctx, v, recoveryTimeout)
+		_, err := n.RejoinOrCatchUp(ctx, v, recoveryTimeout, func() bool { return n.Elections() > elections })
+		return err
 	}
 	return mend, errors.Join(swap(ctx, "cp -a /var/lib/skep/raft /var/lib/skep/copy"), n.AwaitReady(ctx, recoveryTimeout))
 }

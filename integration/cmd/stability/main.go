@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/skep-project/skep/integration/internal/cluster"
 	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/wait"
 )
@@ -147,10 +148,7 @@ func (s *swarm) write(ctx context.Context, n int) {
 // countElections counts the elected leaders in the managers' logs.
 func (s *swarm) countElections() (n int) {
 	for _, h := range s.hosts {
-		log, err := os.ReadFile(h.DaemonLog())
-		if err == nil {
-			n += strings.Count(string(log), "leadership started")
-		}
+		n += cluster.ElectionsWon(h)
 	}
 	return n
 }

@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
+	"github.com/skep-project/skep/integration/internal/lab"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -70,6 +73,20 @@ func (f *Fleet) Leader(ctx context.Context) (*Member, error) {
 		faults = append(faults, fmt.Errorf("%s reports no leader", m.Name()))
 	}
 	return nil, errors.Join(faults...)
+}
+
+// Elections counts the leaders that were elected so far.
+func (f *Fleet) Elections() (n int) {
+	for _, m := range f.Managers() {
+		n += ElectionsWon(m.Host)
+	}
+	return n
+}
+
+// ElectionsWon counts in the log of a host how often it has become the leader.
+func ElectionsWon(h *lab.Host) int {
+	log, _ := os.ReadFile(h.DaemonLog()) // a host that has not run has none
+	return bytes.Count(log, []byte("leadership started"))
 }
 
 // AwaitReady waits until every manager reports all nodes as ready, and all managers and the

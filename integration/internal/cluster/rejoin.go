@@ -19,18 +19,7 @@ func (f *Fleet) StartWithIncompleteLog(ctx context.Context, m *Member, limit tim
 	if err := m.Start(ctx); err != nil {
 		return false, err
 	}
-	refused := false
-	err = Until(ctx, limit, func(ctx context.Context) error {
-		out, err := m.Run(ctx, "ctl info")
-		if refused = strings.Contains(out, mustRejoin); refused || err != nil {
-			return err
-		}
-		return f.AwaitReady(ctx, time.Second)
-	})
-	if err != nil || !refused {
-		return false, err
-	}
-	return true, f.Rejoin(ctx, m, limit)
+	return f.RejoinOrCatchUp(ctx, m, limit, func() bool { return true })
 }
 
 // AwaitOtherLeader waits until a manager other than m leads. A manager that lost acknowledged
@@ -45,18 +34,22 @@ func (f *Fleet) AwaitOtherLeader(ctx context.Context, m *Member, limit time.Dura
 	})
 }
 
-// Rejoin waits until a manager with an incomplete log reports that it must rejoin, and then rejoins it
-// as its message says.
-func (f *Fleet) Rejoin(ctx context.Context, m *Member, limit time.Duration) error {
-	err := Until(ctx, limit, func(ctx context.Context) error {
+// RejoinOrCatchUp waits until a manager with an incomplete log reports that it must rejoin, and then rejoins it as its message
+// says. While mayCatchUp returns true, it also suffices that the manager works again.
+func (f *Fleet) RejoinOrCatchUp(ctx context.Context, m *Member, limit time.Duration, mayCatchUp func() bool) (rejoined bool, err error) {
+	refused := false
+	err = Until(ctx, limit, func(ctx context.Context) error {
 		out, err := m.Run(ctx, "ctl info")
-		if err == nil && !strings.Contains(out, mustRejoin) {
-			err = fmt.Errorf("ctl info does not report that the manager must rejoin:\n%s", out)
+		if refused = strings.Contains(out, mustRejoin); refused || err != nil {
+			return err
 		}
-		return err
+		if !mayCatchUp() {
+			return fmt.Errorf("ctl info does not report that the manager must rejoin:\n%s", out)
+		}
+		return f.AwaitReady(ctx, time.Second)
 	})
-	if err != nil {
-		return err
+	if err != nil || !refused {
+		return false, err
 	}
 	other := f.Managers()[0]
 	if other == m {
@@ -64,8 +57,8 @@ func (f *Fleet) Rejoin(ctx context.Context, m *Member, limit time.Duration) erro
 	}
 	for _, verb := range []string{"demote", "promote"} {
 		if _, err := other.Run(ctx, "ctl node "+verb+" "+m.Name()); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return nil
+	return true, nil
 }
