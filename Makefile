@@ -356,7 +356,7 @@ lab-long: packages wine-test build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS
 # DEBIAN lists the releases that "make vm-test" boots.
 DEBIAN ?= bookworm trixie
 
-vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 20 minutes for each release in DEBIAN (as root; not part of CI)
+vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 40 minutes for each release in DEBIAN (as root; not part of CI)
 
 vm-test-%: VM = $(CACHE)/vm-$*
 vm-test-%: lab-packages deb one-file
