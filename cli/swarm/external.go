@@ -105,7 +105,7 @@ func readCertificates(path string) (out [][]byte, err error) {
 func readPEMText(path string) ([]byte, error) {
 	text, err := textfile.Read(path, maxPEM)
 	if errors.Is(err, textfile.ErrEncoding) {
-		return nil, fmt.Errorf("%s: it is no text in PEM format; convert a file in DER with openssl", path)
+		return nil, fmt.Errorf("%w, or convert a file in DER to PEM with openssl", err)
 	}
 	return text, err
 }
