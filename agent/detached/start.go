@@ -7,10 +7,12 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/skep-project/skep/internal/durable"
@@ -55,6 +57,7 @@ func (c Command) Start() (*Process, error) {
 	cmd.Env = append(environment(os.Environ(), c.SearchPath), c.Env...)
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = output, output, c.Files
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: c.Namespaces}
+	catchIgnoredHangup()
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", c.Path, err)
 	}
@@ -67,6 +70,14 @@ func (c Command) Start() (*Process, error) {
 	}
 	return p, nil
 }
+
+// catchIgnoredHangup discards SIGHUP by a handler if this process ignores it, as under nohup. Children inherit an ignored signal,
+// but no handler. From containerd it would reach some of the containers, where a shell cannot trap it.
+var catchIgnoredHangup = sync.OnceFunc(func() {
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
+})
 
 // environment returns env for a detached process, with another search path if path is not
 // empty. It omits systemd's variables for this process, and those of this program, which
