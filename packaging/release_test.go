@@ -62,15 +62,16 @@ func TestAReleaseThatIsRefusedLeavesNothing(t *testing.T) {
 
 func TestTheMaterialsOfAProgramAreItsModulesAndTheirLicenses(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := newRepository(t, ".gitignore")
 	write(t, dir+"/go.mod", run(t, "..", "sed", "s|^module .*|module example.com/program|", "go.mod"))
 	write(t, dir+"/go.sum", read(t, "../go.sum"))
 	write(t, dir+"/main.go", "package main\n\nimport _ \"github.com/containerd/errdefs\"\n\nfunc main() {}\n")
-	run(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", "program")
+	commit(t, dir)
+	run(t, dir, "go", "build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", "program")
 	run(t, "../tools/release", "go", "run", "./materials", "-version", "v0.1.0", "-bill", dir+"/bill", "-licenses", dir+"/licenses", dir+"/program")
 
 	var bill struct {
-		Components   []struct{ Name, Purl string }
+		Components   []struct{ Name, Version, Purl string }
 		Dependencies []struct{ DependsOn []string }
 	}
 	data, err := os.ReadFile(dir + "/bill")
@@ -82,6 +83,9 @@ func TestTheMaterialsOfAProgramAreItsModulesAndTheirLicenses(t *testing.T) {
 	}
 	if want := []string{"program", "github.com/containerd/errdefs", "stdlib"}; !slices.Equal(names, want) {
 		t.Fatalf("got the components %v, want %v", names, want)
+	}
+	if own := bill.Components[0]; own.Version != "v0.1.0" || !strings.Contains(own.Purl, "@v0.1.0?") {
+		t.Errorf("the program is listed as %v, want the version of the release", own)
 	}
 	if uses := bill.Dependencies[0].DependsOn; !slices.Contains(uses, bill.Components[1].Purl) {
 		t.Errorf("the program depends on %v, want %s among them", uses, bill.Components[1].Purl)

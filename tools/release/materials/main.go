@@ -32,7 +32,7 @@ func main() {
 		if err != nil {
 			log.Fatalf("read %s: %v", path, err)
 		}
-		if p.Main.Version == "(devel)" { // skep-verify, whose module has no versions of its own
+		if p.Main.Sum == "" { // built from the checkout. Go knows only tags, so it has recorded "(devel)" or v0.0.0 with the commit
 			p.Main.Version = *version
 		}
 		programs = append(programs, p)
