@@ -58,8 +58,10 @@ func Complete(f *faults.List, t *modelv1.TaskTemplate) {
 	f.Check(max(i.GetUid(), i.GetGid()) <= math.MaxInt32, "identity: want a uid and a gid of at most %d", math.MaxInt32)
 	f.Check(i.GetMode()&^0o666 == 0, "identity: mode %04o: want only the permissions to read and write", i.GetMode())
 	if name := i.GetSignal(); name != "" {
-		_, err := signal.ParseSignal(name)
+		sig, err := signal.ParseSignal(name)
 		f.Check(err == nil, "identity: signal %q: want a name such as HUP", faults.Truncate(name))
+		f.Check(sig != signal.SignalMap["KILL"] && sig != signal.SignalMap["STOP"],
+			"identity: signal %q: no program can handle it, so a rotation would stop all tasks at once", faults.Truncate(name))
 	}
 	f.Check(len(i.GetCommand()) <= maxCommand && !strings.ContainsRune(i.GetCommand(), 0), "identity: want a command of at most %d bytes, without a zero byte", maxCommand)
 	expiry := time.Duration(i.GetExpiry())
