@@ -8,6 +8,8 @@ import (
 	"net"
 	"time"
 
+	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
+	taskapi "github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/defaults"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
@@ -58,7 +60,7 @@ func dial(address string) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithAuthority("localhost"),
 		grpc.WithContextDialer(dialSocket),
-		grpc.WithChainUnaryInterceptor(limitEndingCalls(), withCallTimeout),
+		grpc.WithChainUnaryInterceptor(limitEndingCalls(), withCallTimeout, withSilentShims),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: 2 * time.Second,
@@ -119,6 +121,20 @@ func withCallTimeout(ctx context.Context, method string, req, reply any, cc *grp
 	err := invoke(ctx, method, req, reply, cc, opts...)
 	if err != nil && errors.Is(context.Cause(ctx), errCallTimeout) {
 		return grpcstatus.Error(codes.Unavailable, fmt.Sprintf("no answer to %s within %v", method, limit))
+	}
+	return err
+}
+
+// withSilentShims makes the question for the state of a process fail as unavailable if its shim has not answered containerd within
+// 2 s. containerd 2 reports that as a timeout, which looks like the caller's. containerd 1 reports an unknown status and the pid 0.
+func withSilentShims(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	err := invoke(ctx, method, req, reply, cc, opts...)
+	state, isState := reply.(*tasksapi.GetResponse)
+	if !isState || ctx.Err() != nil {
+		return err
+	}
+	if grpcstatus.Code(err) == codes.DeadlineExceeded || err == nil && state.GetProcess().GetStatus() == taskapi.Status_UNKNOWN {
+		return grpcstatus.Error(codes.Unavailable, "the shim of the container does not answer")
 	}
 	return err
 }

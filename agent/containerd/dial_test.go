@@ -11,7 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
+	taskapi "github.com/containerd/containerd/api/types/task"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
 )
 
 // TestDialWaitsForSocket checks that a call waits for a containerd that
@@ -48,6 +52,27 @@ func TestDialWaitsForSocket(t *testing.T) {
 	stop()
 	if got := <-done; got.err == nil {
 		t.Error("dialSocket of a missing socket returned no error")
+	}
+}
+
+func TestASilentShimIsUnavailableInBothVersionsOfContainerd(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		status    taskapi.Status
+		err, want codes.Code
+	}{
+		"containerd 1":      {status: taskapi.Status_UNKNOWN, want: codes.Unavailable},
+		"containerd 2":      {err: codes.DeadlineExceeded, want: codes.Unavailable},
+		"an ended process":  {status: taskapi.Status_STOPPED},
+		"a missing process": {err: codes.NotFound, want: codes.NotFound},
+	} {
+		reply := &tasksapi.GetResponse{Process: &taskapi.Process{Status: tt.status}}
+		containerd := func(context.Context, string, any, any, *grpc.ClientConn, ...grpc.CallOption) error {
+			return grpcstatus.Error(tt.err, name)
+		}
+		if err := withSilentShims(t.Context(), "", nil, reply, nil, containerd); grpcstatus.Code(err) != tt.want {
+			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
 	}
 }
 

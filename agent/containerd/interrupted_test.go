@@ -81,8 +81,8 @@ func (th *testHost) startAgain(c exec.Controller) {
 	})
 }
 
-// stopShim stops the shim of a task, so that it neither answers nor ends.
-func (th *testHost) stopShim(spec exec.Spec) {
+// stopShim stops the shim of a task, so that it neither answers nor ends. It returns its pid.
+func (th *testHost) stopShim(spec exec.Spec) int {
 	th.t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", th.containerPID(spec)))
 	th.must(err)
@@ -90,6 +90,7 @@ func (th *testHost) stopShim(spec exec.Spec) {
 	pid, err := strconv.Atoi(strings.Fields(parent)[0])
 	th.must(err)
 	th.must(syscall.Kill(pid, syscall.SIGSTOP))
+	return pid
 }
 
 // runcState is the directory in which runc stores its state of a task's container.
@@ -240,4 +241,16 @@ func shimsOf(spec exec.Spec) (found []string) {
 		}
 	}
 	return found
+}
+
+// A health check must not take the timeout of containerd for its own.
+func TestAContainerWithASilentShimIsUnavailable(t *testing.T) {
+	th := newTestHost(t)
+	spec, c := th.start(shell("trap exit TERM; while :; do sleep 0.1; done"))
+	shim := th.stopShim(spec)
+	defer func() { th.must(syscall.Kill(shim, syscall.SIGCONT)) }()
+	th.eventually("the shim is silent", func() bool { return c.Signal(th.ctx, syscall.SIGCONT) != nil })
+	if _, err := c.Exec(th.ctx, exec.ProcessSpec{ID: "health", Args: []string{"true"}, Detached: true}); !exec.Unavailable(err) {
+		t.Errorf("a process in it: %v, want that the runtime does not answer", err)
+	}
 }

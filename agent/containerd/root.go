@@ -27,8 +27,11 @@ func (r *Runtime) OpenRoot(ctx context.Context, task id.ID) (*tarcopy.Tree, erro
 	if err != nil {
 		return nil, r.wrapError(what, err)
 	}
-	if s, err := r.status(ctx, running); err != nil || s.Status != client.Running && s.Status != client.Paused {
-		return nil, r.wrapError(what, errors.Join(err, exec.ErrGone))
+	switch s, err := r.status(ctx, running); {
+	case err != nil:
+		return nil, r.wrapError(what, err)
+	case s.Status != client.Running && s.Status != client.Paused:
+		return nil, r.wrapError(what, exec.ErrGone)
 	}
 	root, err := tarcopy.OpenRoot(fmt.Sprintf("/proc/%d/root", running.Pid()))
 	if err != nil {

@@ -41,7 +41,7 @@ func (w *Worker) stopOthers(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("stop other containers: %w", err)
 	}
-	g, ctx := errgroup.WithContext(ctx)
+	var g errgroup.Group // a failure must not end the other stops
 	for _, c := range found {
 		if c.Running {
 			g.Go(func() error { return w.controller(c).Shutdown(ctx) })

@@ -50,3 +50,32 @@ func TestStopWithHostEndsWithItsContext(t *testing.T) {
 		}
 	})
 }
+
+// oneStuck is a runtime that cannot stop one container.
+type oneStuck struct {
+	exec.Runtime
+	task id.ID
+}
+
+type stuck struct{ exec.Controller }
+
+func (o oneStuck) Task(spec exec.Spec) exec.Controller {
+	if spec.Task == o.task {
+		return stuck{o.Runtime.Task(spec)}
+	}
+	return o.Runtime.Task(spec)
+}
+
+func (stuck) Shutdown(context.Context) error { return exec.ErrUnavailable }
+
+func TestAContainerThatCannotBeStoppedKeepsNoOtherRunning(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.host.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{StopDelay: 3 * time.Second} })
+		left := f.startUnassigned(f.cluster, f.node, 9)
+		f.startUnassigned(f.cluster, f.node, 9)
+		w := &Worker{cfg: Config{Cluster: f.cluster, Node: f.node, Runtime: oneStuck{f.host.Runtime(f.cluster, f.node), left}}}
+		if err := w.stopOthers(t.Context()); !exec.Unavailable(err) || len(f.host.Running()) != 1 {
+			t.Errorf("containers %v run after the error %v, want only %v", f.host.Running(), err, left)
+		}
+	})
+}
