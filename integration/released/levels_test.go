@@ -14,7 +14,9 @@ import (
 // TestANewFieldOfAServiceDeclaresAFeatureLevel checks that each field that a release lacks has a level above that of the release.
 // Otherwise a manager or agent of that release could get the field, and would ignore it.
 func TestANewFieldOfAServiceDeclaresAFeatureLevel(t *testing.T) {
-	levels := map[string]uint32{"5b875d3": featurelevel.First, "dafcc251": featurelevel.Second, "v0.1.0": featurelevel.Third}
+	levels := map[string]uint32{
+		"5b875d3": featurelevel.First, "dafcc251": featurelevel.Second, "v0.1.0": featurelevel.Third, "v0.2.0": featurelevel.Fourth,
+	}
 	eachRelease(t, func(r release) {
 		level, known := levels[filepath.Base(r.dir)]
 		if !known {

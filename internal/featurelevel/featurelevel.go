@@ -41,7 +41,8 @@ const (
 	// the option encrypted of networks, updates of jobs that have run since they were read, version 2 of the defaults of containers,
 	// the removal of gone nodes, and scheduled backups.
 	Third uint32 = 3
-	// Fourth is the level of everything that programs of version 0.1 do not know, such as the roles and memories of tasks.
+	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
+	// private users, trusted images, identities of services and the schedule for root rotations.
 	Fourth uint32 = 4
 )
 

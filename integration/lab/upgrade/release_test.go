@@ -29,13 +29,20 @@ var releases = []release{
 	{"dafcc25", "dafcc25133d748d9637c52b97c63c47af9e281c9", 2},
 	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
 	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
+	{"v0.2.0", "e8840b5732944f214ba535acd4e87ef245df55f1", 4},
 }
 
 // isSlowToBuild reports whether the released program takes over ten minutes of processor time to build with an empty cache.
-func (r release) isSlowToBuild() bool { return r.level == 3 }
+func (r release) isSlowToBuild() bool { return r.level >= 3 }
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }
+
+// checksAddresses reports whether a node of the released program checks the addresses in the packets of other nodes.
+func (r release) checksAddresses() bool { return r.level >= 4 }
+
+// drainsWithDeadline reports whether the released ctl lets the tasks of a drained node serve until their successors are prepared.
+func (r release) drainsWithDeadline() bool { return r.level >= 4 }
 
 // hasLatestLevel reports whether the released program opens everything that the new one stores.
 func (r release) hasLatestLevel() bool { return r.level == skepversion.FeatureLevel }

@@ -102,9 +102,13 @@ func upgrade(s *swarm) {
 	s.checkReleasedDrain("w2")
 }
 
-// awaitAddressCheck waits until "ctl swarm check" prints these commands for its finding address-check.
+// awaitAddressCheck waits until "ctl swarm check" prints these commands for its finding address-check. If the released version
+// checks addresses too, there must be no such finding at any step.
 func (s *swarm) awaitAddressCheck(want string) {
 	s.Helper()
+	if s.from.checksAddresses() {
+		want = ""
+	}
 	const check = `ctl swarm check --format '{{range .Findings}}{{if eq .Name "address-check"}}{{range .Objects}}{{range .Commands}}{{.}};{{end}}{{end}}{{end}}{{end}}'`
 	s.must(cluster.Until(s.Context(), waitLimit, func(ctx context.Context) error {
 		r, err := s.member("m1").Shell(ctx, check) // other findings remain
