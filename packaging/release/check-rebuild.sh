@@ -32,4 +32,9 @@ env -i HOME=/root XDG_CACHE_HOME=/srv/cache PATH=/opt/go/bin:/usr/sbin:/usr/bin 
 	chroot "$root" make -C /srv/again --no-print-directory release-files RELEASE=/srv/release PUBLIC_KEY="$([ ! -f "$root/srv/key" ] || echo /srv/key)"
 EOF
 root=$root unshare --mount --uts bash -eu "$work/build"
-same 'a second build has the same bytes' "$(<"$root/srv/release/SHA256SUMS")" "$(<"$release/SHA256SUMS")"
+if ! diff "$release/SHA256SUMS" "$root/srv/release/SHA256SUMS" >&2; then
+	kept=$(mktemp -d "$release.again.XXXXXX")
+	mv -T "$root/srv/release" "$kept"
+	die "a second build has other bytes. It is in $kept, whose sbom.cdx.json has the sum of each program"
+fi
+ok 'a second build has the same bytes'
