@@ -7,7 +7,7 @@
 // They check that the attack fails and, where the attacker can read the refusal, that it
 // states the reason. Variants that need another clock, another network or a crash at a
 // certain moment are in integration/virtualtime and beside the packages.
-// docs/concepts/threat-model.md lists all of them.
+// docs/dev/security-tests.md lists all of them.
 //
 // All tests share one swarm. Each test must leave three managers and a worker behind. Only
 // TestRefusalsHoldThroughFaults, with the build tag lab, has lab hosts, whose disks and clocks it

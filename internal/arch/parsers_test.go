@@ -4,14 +4,12 @@ import (
 	"fmt"
 	"go/ast"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// parsersHeading is the heading of the threat model's section that lists the parsers of external
+// parsersHeading begins the section of securityTestsPage that lists the parsers of external
 // data with their fuzz targets.
 const parsersHeading = "## Parsers"
 
@@ -76,21 +74,9 @@ func isTestOnly(dir string) bool {
 }
 
 // TestParsersHaveFuzzTargets checks that every package that parses external data has a fuzz
-// target, and that the threat model lists every target.
+// target, and that securityTestsPage lists every target.
 func TestParsersHaveFuzzTargets(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, threatModelPage))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, list, found := strings.Cut(string(text), "\n"+parsersHeading+"\n")
-	if !found {
-		t.Fatalf("%s has no section %q", threatModelPage, parsersHeading)
-	}
-	list, _, _ = strings.Cut(list, "\n## ")
-	listed := parseClaims(list, func(name string) bool {
-		info, err := os.Stat(filepath.Join(root, name))
-		return err == nil && info.IsDir()
-	})
+	listed := parseClaims(pageSection(t, securityTestsPage, parsersHeading), isRepositoryDir)
 	decoding, targets := map[string]string{}, map[string]bool{}
 	for _, s := range sources(t) {
 		if isTestOnly(s.dir) {
@@ -109,7 +95,7 @@ func TestParsersHaveFuzzTargets(t *testing.T) {
 			}
 			targets[s.dir] = true
 			if !slices.Contains(listed, claim{s.dir, f.Name.Name}) {
-				t.Errorf("%s: %s of package %s is not listed in section %q of %s", s.at(f), f.Name.Name, s.dir, parsersHeading, threatModelPage)
+				t.Errorf("%s: %s of package %s is not listed in section %q of %s", s.at(f), f.Name.Name, s.dir, parsersHeading, securityTestsPage)
 			}
 		}
 	}

@@ -10,10 +10,16 @@ import (
 	"testing"
 )
 
-// threatModelPage is the page that lists the security claims with their tests.
-const threatModelPage = "docs/concepts/threat-model.md"
+const (
+	// threatModelPage states each security claim as an item of a list.
+	threatModelPage = "docs/concepts/threat-model.md"
+	// securityTestsPage repeats each claim in a row of a table, with its tests.
+	securityTestsPage = "docs/dev/security-tests.md"
+	// claimsHeading begins the claims on both pages.
+	claimsHeading = "## Claims"
+)
 
-// The page names a test in backquotes, after its package or after another test of that
+// securityTestsPage names a test in backquotes, after its package or after another test of that
 // package: `ca`: `TestA`, `TestB`; `agent`: `FuzzC`.
 var (
 	quoted     = regexp.MustCompile("`([^`]+)`")
@@ -42,10 +48,10 @@ func parseClaims(text string, isDir func(string) bool) []claim {
 	return out
 }
 
-// TestThreatModelTestsExist checks that every test on the page exists in the named
+// TestThreatModelTestsExist checks that every test on securityTestsPage exists in the named
 // package.
 func TestThreatModelTestsExist(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, threatModelPage))
+	text, err := os.ReadFile(filepath.Join(root, securityTestsPage))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,26 +63,85 @@ func TestThreatModelTestsExist(t *testing.T) {
 			}
 		}
 	}
-	isDir := func(name string) bool {
-		info, err := os.Stat(filepath.Join(root, name))
-		return err == nil && info.IsDir()
-	}
-	all := parseClaims(string(text), isDir)
+	all := parseClaims(string(text), isRepositoryDir)
 	if len(all) < 50 {
-		t.Errorf("%s names %d tests, want at least 50", threatModelPage, len(all))
+		t.Errorf("%s names %d tests, want at least 50", securityTestsPage, len(all))
 	}
 	for _, c := range all {
 		switch in := tests[c.name]; {
 		case scriptName.MatchString(c.name):
 			if found, err := filepath.Glob(filepath.Join(root, c.dir, "testdata", "*", c.name)); err != nil || len(found) != 1 {
-				t.Errorf("%s: package %q has no test script %s", threatModelPage, c.dir, c.name)
+				t.Errorf("%s: package %q has no test script %s", securityTestsPage, c.dir, c.name)
 			}
 		case c.dir == "":
-			t.Errorf("%s: no package before test %s, which is in %v", threatModelPage, c.name, in)
+			t.Errorf("%s: no package before test %s, which is in %v", securityTestsPage, c.name, in)
 		case !slices.Contains(in, c.dir):
-			t.Errorf("%s: package %s has no test %s, which is in %v", threatModelPage, c.dir, c.name, in)
+			t.Errorf("%s: package %s has no test %s, which is in %v", securityTestsPage, c.dir, c.name, in)
 		}
 	}
+}
+
+func TestEachClaimOfTheThreatModelHasARowWithTests(t *testing.T) {
+	stated := claimsOf(t, threatModelPage, claimItem)
+	tested := claimsOf(t, securityTestsPage, claimRow)
+	for _, c := range stated {
+		if !slices.Contains(tested, c) {
+			t.Errorf("%s has no row for %q", securityTestsPage, c)
+		}
+	}
+	for _, c := range tested {
+		if !slices.Contains(stated, c) {
+			t.Errorf("%s does not state %q", threatModelPage, c)
+		}
+	}
+	for _, row := range claimRow.FindAllString(pageSection(t, securityTestsPage, claimsHeading), -1) {
+		if len(parseClaims(row, isRepositoryDir)) == 0 {
+			t.Errorf("%s names no test in %q", securityTestsPage, row)
+		}
+	}
+}
+
+// The first group is the text of a claim.
+var (
+	claimItem = regexp.MustCompile(`(?m)^- (.+?)\.?$`)
+	claimRow  = regexp.MustCompile("(?m)^\\| (.+) \\| `.+ \\|$")
+)
+
+// claimsOf returns the claims of a page as "heading: text". It drops the targets of links,
+// which depend on the folder of the page.
+func claimsOf(t *testing.T, page string, form *regexp.Regexp) []string {
+	t.Helper()
+	var claims []string
+	for part := range strings.SplitSeq(pageSection(t, page, claimsHeading), "\n### ") {
+		title, text, _ := strings.Cut(part, "\n")
+		for _, m := range form.FindAllStringSubmatch(text, -1) {
+			claims = append(claims, title+": "+linkTarget.ReplaceAllString(m[1], "]"))
+		}
+	}
+	if len(claims) == 0 {
+		t.Fatalf("%s has no claims", page)
+	}
+	return claims
+}
+
+// pageSection returns the text between a heading of the second level and the next one.
+func pageSection(t *testing.T, page, title string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, found := strings.Cut(string(text), "\n"+title+"\n")
+	if !found {
+		t.Fatalf("%s has no section %q", page, title)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
+}
+
+func isRepositoryDir(name string) bool {
+	info, err := os.Stat(filepath.Join(root, name))
+	return err == nil && info.IsDir()
 }
 
 func TestParseClaims(t *testing.T) {
