@@ -78,7 +78,7 @@ func (b *Bundle) Find(d Digest) (*x509.Certificate, bool) {
 
 // ErrClock is wrapped by errors of Verify about the validity period. Clients add advice
 // about clocks. Managers use it to accept expired members within the grace period (see
-// "Certificate generation" in architecture.md).
+// "Certificate generation" in ordering-rules.md).
 var ErrClock = errors.New("the time is outside the certificate's validity")
 
 // Verify checks that the first certificate of chain belongs to a node, is valid at now,

@@ -60,7 +60,7 @@ func KeyDigest(cert *x509.Certificate) Digest { return sha256.Sum256(cert.RawSub
 func RootDigest(der []byte) Digest { return sha256.Sum256(der) }
 
 // GenerationOID identifies the certificate extension that holds the generation as an
-// ASN.1 INTEGER (see "Certificate generation" in architecture.md). The number is not
+// ASN.1 INTEGER (see "Certificate generation" in ordering-rules.md). The number is not
 // registered; it is far above the private enterprise numbers that IANA has assigned.
 var GenerationOID = asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 1397441872, 1, 1}
 

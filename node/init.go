@@ -310,7 +310,7 @@ func (n *Node) clearState(context.Context) error {
 }
 
 // clearManager removes log, snapshots and keyring. A new member must not reuse them (see
-// "Rollback detection" in architecture.md).
+// "Rollback detection" in ordering-rules.md).
 func (n *Node) clearManager() error {
 	if err := manager.Remove(n.cfg.StateDir); err != nil {
 		return fmt.Errorf("clear the state directory: %w", err)

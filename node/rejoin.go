@@ -111,7 +111,7 @@ func rejoinCredential(me *keystore.Node, chain []*x509.Certificate, trustFormer 
 // rejoin finds a manager of this node's own cluster at one of the remotes, renews the
 // certificate there and saves the address. The node keeps its id, journal and containers.
 // The agent decides whether it accepts this manager's assignments (see "Assignment order"
-// in architecture.md).
+// in ordering-rules.md).
 func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string, trustFormer bool) error {
 	ctx, stop := context.WithTimeout(ctx, rejoinTimeout)
 	defer stop()

@@ -75,7 +75,7 @@ func (mem *member) startEncryption() {
 
 // setNextWireGuardKey gives the settings a next key, because the node gets a new certificate. It replaces
 // the key that f has when all nodes know it, see "WireGuard key replacement" in
-// docs/concepts/architecture.md.
+// docs/dev/ordering-rules.md.
 func (n *Node) setNextWireGuardKey(f *keystore.Settings) {
 	if n.cfg.FIPS || f.WireGuardKey.IsZero() {
 		return

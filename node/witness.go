@@ -166,7 +166,7 @@ func (mem *member) moveWitness(ctx context.Context, raftID uint64, ms managerSta
 func (n *Node) witnessPath() string { return filepath.Join(n.cfg.StateDir, witnessDir) }
 
 // clearWitness removes the log of the witness. A new member must not reuse it (see "Rollback detection"
-// in architecture.md).
+// in ordering-rules.md).
 func (n *Node) clearWitness() error {
 	if err := n.state.RemoveAll(witnessDir); err != nil {
 		return fmt.Errorf("clear the state directory: %w", err)

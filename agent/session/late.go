@@ -8,7 +8,7 @@ import (
 
 // holdTasks prevents the start of new tasks, because assignments arrived while the leader counted this
 // node as lost. A connection that survives an outage delivers its old messages late, and the managers
-// may have replaced these tasks since (see "Late assignments" in architecture.md).
+// may have replaced these tasks since (see "Late assignments" in ordering-rules.md).
 func (c *Client) holdTasks(ctx context.Context) {
 	if c.setLate(time.Now()) {
 		c.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "assignments arrived late, starting no new tasks until the leader confirms a heartbeat")

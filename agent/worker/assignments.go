@@ -42,7 +42,7 @@ const (
 )
 
 // compare decides whether a message is newer than the applied ones and may be applied (see
-// "Assignment order" in architecture.md).
+// "Assignment order" in ordering-rules.md).
 func compare(history id.ID, index uint64, a *dispatchv1.Assignments) (relation, error) {
 	theirs, err := id.FromBytes(a.GetHistory())
 	switch {

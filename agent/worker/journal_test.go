@@ -122,7 +122,7 @@ func lastTx(t *testing.T, j *Journal) (n int) {
 }
 
 // TestJournalMatchesAppliedAssignments compares the journal with a model of the assignment
-// order (see "Assignment order" in architecture.md), for messages in any order with
+// order (see "Assignment order" in ordering-rules.md), for messages in any order with
 // crashes between them.
 func TestJournalMatchesAppliedAssignments(t *testing.T) {
 	t.Parallel()

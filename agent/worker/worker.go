@@ -3,7 +3,7 @@
 //
 // It owns the journal, the assigned set and the tasks' runners, and it alone removes
 // containers. It never applies an index lower than the current one, and accepts another
-// history only with a manager's proof (see "Assignment order" in architecture.md).
+// history only with a manager's proof (see "Assignment order" in ordering-rules.md).
 // Package session receives the messages and sends the reports; package task handles the
 // life of a single task.
 //

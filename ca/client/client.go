@@ -3,7 +3,7 @@
 //
 // It never trusts an address. A joining node accepts a TLS handshake only if the chain
 // contains the root that the token pins and the leaf belongs to a manager. It sends the
-// token over that same connection (see "Pinned join" in architecture.md). The package
+// token over that same connection (see "Pinned join" in ordering-rules.md). The package
 // stores nothing itself; callers pass a key store and a credential holder.
 //
 // Invariant: the node uses a certificate only after it checked the certificate against
@@ -227,7 +227,7 @@ func (p *pinVerifier) verify(state tls.ConnectionState) error {
 }
 
 // verifyChain accepts a chain only if it contains the pinned root and leads from the leaf to
-// that root. The leaf must belong to a manager (see "Pinned join" in architecture.md).
+// that root. The leaf must belong to a manager (see "Pinned join" in ordering-rules.md).
 func (p *pinVerifier) verifyChain(chain []*x509.Certificate, now time.Time) (root *ca.Bundle, who ca.Identity, err error) {
 	for _, c := range chain {
 		if ca.RootDigest(c.Raw) != p.digest {

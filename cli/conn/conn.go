@@ -5,7 +5,7 @@
 //
 // Invariant: a changing call is retried with the same request id. If an earlier attempt
 // may have succeeded, only hosts that see the same caller get the retry. So no change is
-// made twice (see "Idempotent requests" in architecture.md).
+// made twice (see "Idempotent requests" in ordering-rules.md).
 package conn
 
 import (

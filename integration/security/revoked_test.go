@@ -139,7 +139,7 @@ func TestRevokedCertificateAtIsolatedFollower(t *testing.T) {
 	resume(t, alone)
 	// For up to two seconds, the follower may still consider itself in contact with the
 	// quorum. During that time it accepts only certificates that are valid in its own
-	// state (see "Quorum contact" in architecture.md).
+	// state (see "Quorum contact" in ordering-rules.md).
 	err := until("the follower to lose contact with the quorum", func() error {
 		info, err := alone.local().Info(within(t, soon), &localv1.InfoRequest{})
 		if err == nil && !info.GetOutOfContact() {

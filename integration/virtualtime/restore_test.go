@@ -114,7 +114,7 @@ func (h *host) mustJoinAgain(token string, via *host) {
 
 // TestRestoreOnNewHostStopsNoContainerForOneLease checks that agents keep
 // containers that the older state does not contain for one lease (see "Assignment order"
-// in architecture.md).
+// in ordering-rules.md).
 func TestRestoreOnNewHostStopsNoContainerForOneLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]

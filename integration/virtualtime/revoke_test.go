@@ -21,7 +21,7 @@ import (
 )
 
 // revocationLimit is the time limit after which every manager in contact with the quorum must
-// enforce a revocation (see "Quorum contact" in architecture.md).
+// enforce a revocation (see "Quorum contact" in ordering-rules.md).
 const revocationLimit = time.Second
 
 // A thief has a copy of a node's key and certificate on another machine.
@@ -273,7 +273,7 @@ func TestARevocationHoldsAfterALongPowerOff(t *testing.T) {
 }
 
 // TestManagerOutOfContactAcceptsNoNewSessions tests a manager that cannot know
-// of the revocation (see "Quorum contact" in architecture.md). It learns of the
+// of the revocation (see "Quorum contact" in ordering-rules.md). It learns of the
 // revocation with the quorum's first message.
 func TestManagerOutOfContactAcceptsNoNewSessions(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {

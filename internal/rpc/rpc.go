@@ -146,7 +146,7 @@ type Freshness struct {
 	// Applied is the index of the last log entry that this manager applied.
 	Applied uint64
 	// InContact is true if the manager has quorum contact (see "Quorum contact" in
-	// architecture.md).
+	// ordering-rules.md).
 	InContact bool
 	// Silence is the time since the last quorum contact; 0 if InContact is true.
 	Silence time.Duration

@@ -16,7 +16,7 @@ import (
 const EntryFormat = 1
 
 // A TermSealer encrypts the log entries of one proposer in one term. It must not be used
-// by several goroutines at once. See "Entry sequence" in architecture.md.
+// by several goroutines at once. See "Entry sequence" in ordering-rules.md.
 type TermSealer struct {
 	aead           cipher.AEAD
 	aad, salt      []byte

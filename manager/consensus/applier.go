@@ -16,7 +16,7 @@ import (
 const ManifestFormat = 1
 
 // An Applier passes committed entries to the Machine. It decrypts them, checks that each
-// one follows the previous one (see "Entry sequence" in architecture.md), tracks the
+// one follows the previous one (see "Entry sequence" in ordering-rules.md), tracks the
 // membership and completes this member's proposals. Only one goroutine may use it.
 type Applier struct {
 	machine  Machine

@@ -264,7 +264,7 @@ func publish(cfg Config, swap bool) error {
 }
 
 // Wipe deletes a member's log, snapshots and replaced directories. A demoted manager must
-// keep none of them (see "Rollback detection" in architecture.md).
+// keep none of them (see "Rollback detection" in ordering-rules.md).
 func Wipe(dir string) error {
 	var err error
 	for _, name := range []string{dirName, newName, oldName} {

@@ -217,7 +217,7 @@ func (c *Core) unjudged(peer uint64) bool {
 }
 
 // InContact reports whether this member is in contact with the quorum (see "Quorum
-// contact" in architecture.md).
+// contact" in ordering-rules.md).
 func (c *Core) InContact() bool {
 	if c.state == raft.StateLeader {
 		n := 0

@@ -23,7 +23,7 @@ var (
 	// ErrTooLarge is returned for a transaction that does not fit in an entry.
 	ErrTooLarge = fmt.Errorf("transaction is larger than an entry: %w", errdefs.ErrInvalidArgument)
 	// ErrSpliced stops the runner: an entry does not follow the previous one (see "Entry
-	// sequence" in architecture.md).
+	// sequence" in ordering-rules.md).
 	ErrSpliced = fmt.Errorf("a log entry does not follow the previous one; this manager must rejoin: %w", errdefs.ErrDataLoss)
 	// ErrRolledBack stops the runner or prevents its start: the log is older than what
 	// this member has acknowledged.

@@ -30,7 +30,7 @@ type Status struct {
 	// Member is false before this member is added to the group and after it is removed.
 	Member bool
 	// InContact is true while this member is in contact with the quorum (see "Quorum
-	// contact" in architecture.md).
+	// contact" in ordering-rules.md).
 	InContact bool
 	// Progress is the replication progress of each member. Only the leader sets it.
 	Progress map[uint64]Progress

@@ -14,7 +14,7 @@
 //
 //   - Stored objects are complete and valid, so other packages do not check them again.
 //   - A changing request takes effect once, even if the client sends it again (see "Idempotent
-//     requests" in architecture.md).
+//     requests" in ordering-rules.md).
 //   - No answer contains a key or a token, except those of the four methods that show or rotate
 //     join tokens and the unlock key.
 //   - A user gets a certificate only after its record is committed.

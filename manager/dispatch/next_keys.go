@@ -18,7 +18,7 @@ import (
 const lostForKeys = 24 * time.Hour
 
 // nextKeys decides when nodes replace their WireGuard keys, see "WireGuard key replacement" in
-// docs/concepts/architecture.md. It has the nodes whose next key is not shared yet, and is
+// docs/dev/ordering-rules.md. It has the nodes whose next key is not shared yet, and is
 // built again by each leader. The zero value is ready to use.
 //
 // Invariant: a key is shared only after every node has it that can still run containers.

@@ -33,7 +33,7 @@ const (
 )
 
 // Authorizer checks the certificates of nodes and users against their current records
-// (see "Certificate generation" and "Quorum contact" in architecture.md).
+// (see "Certificate generation" and "Quorum contact" in ordering-rules.md).
 type Authorizer struct {
 	// Store holds the records. Required.
 	Store *store.Store

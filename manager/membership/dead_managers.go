@@ -17,7 +17,7 @@ const minVoters = 3
 
 // A unreachableTicks has the number of ticks since each voter last responded. It counts only ticks
 // in which this leader ran, so a paused leader does not take the others for dead. A new
-// leader starts at zero (see "Lease extension" in architecture.md).
+// leader starts at zero (see "Lease extension" in ordering-rules.md).
 type unreachableTicks map[uint64]int
 
 // tick counts one tick.

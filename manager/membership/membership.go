@@ -231,7 +231,7 @@ func (s *Server) Ready(ctx context.Context, req *raftv1.ReadyRequest) (*raftv1.R
 			return &raftv1.ReadyResponse{Index: m.GetMeta().GetVersion()}, nil
 		}
 		// The node has a new raft id, so its old member will never respond again (see
-		// "Rollback detection" in architecture.md).
+		// "Rollback detection" in ordering-rules.md).
 		if err := s.removeOnRequest(ctx, m, ""); err != nil {
 			return nil, fmt.Errorf("join the managers: remove the previous member of node %s: %w", node, err)
 		}

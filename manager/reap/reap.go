@@ -8,7 +8,7 @@
 // Invariant: a task is deleted only if it has ended, was never placed, its node is not a
 // member, or its desired state is REMOVE and its node is Down. In the last case the agent
 // removes the container when the node returns, because the task is not in its assignments
-// (see "Assignment order" in architecture.md). Until then, the container can use its addresses:
+// (see "Assignment order" in ordering-rules.md). Until then, the container can use its addresses:
 // a task that has some stays for 24 hours. A task that ended by itself and still has
 // the desired state RUNNING has no successor. Planning needs it, so it is never deleted
 // as history.

@@ -172,7 +172,7 @@ func (s *state) transact(tx *logv1.Transaction) error {
 }
 
 // applyRequest applies the single unit of a request at most once (see "Idempotent requests" in
-// architecture.md).
+// ordering-rules.md).
 func (s *state) applyRequest(req *logv1.Request, tx *logv1.Transaction) error {
 	if r, ok := s.answered.get(&logv1.CompletedRequest{Request: req}); ok {
 		return duplicate(r)

@@ -2,7 +2,7 @@ package store
 
 import "time"
 
-// Log time never runs back (see "Log time" in architecture.md). So it can be ahead of the
+// Log time never runs back (see "Log time" in ordering-rules.md). So it can be ahead of the
 // local clock, after an entry from a leader with a wrong clock or after the local clock
 // was set back. If log time then stood still, every delay measured by it would hang.
 //

@@ -254,7 +254,7 @@ func (s *Snapshot) ClaimsOn(kind, prefix string) iter.Seq[*modelv1.Claim] {
 }
 
 // Answered returns the result of a request, while the state keeps it (see "Idempotent
-// requests" in architecture.md).
+// requests" in ordering-rules.md).
 func (s *Snapshot) Answered(caller string, request []byte) *logv1.CompletedRequest {
 	r, _ := s.state.answered.get(&logv1.CompletedRequest{Request: &logv1.Request{Caller: caller, Id: request}})
 	return r

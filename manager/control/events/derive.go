@@ -36,7 +36,7 @@ const (
 	Reachable   = "reachable"
 	Unreachable = "unreachable"
 	// LossesDeferred is an event of the swarm. The leader writes it when it extends the
-	// leases because most nodes are silent (see "Lease extension" in architecture.md).
+	// leases because most nodes are silent (see "Lease extension" in ordering-rules.md).
 	LossesDeferred = "losses-deferred"
 )
 

@@ -4,7 +4,7 @@
 //
 // The handlers check the content of a request. Package rpc authorizes the caller, and package store keeps the answers.
 //
-// Invariant: a repeated request changes nothing and gets the first answer (see "Idempotent requests" in architecture.md).
+// Invariant: a repeated request changes nothing and gets the first answer (see "Idempotent requests" in ordering-rules.md).
 package request
 
 import (

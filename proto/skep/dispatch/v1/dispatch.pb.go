@@ -665,7 +665,7 @@ type Open struct {
 	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	// The newest assignments that the agent has applied: id of the history, and index. The
 	// manager must not send older ones, see "Assignment order" in
-	// docs/concepts/architecture.md.
+	// docs/dev/ordering-rules.md.
 	History []byte `protobuf:"bytes,3,opt,name=history,proto3" json:"history,omitempty"`
 	Index   uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	// Index of the agent's manager list. The manager sends its list if it is newer.
