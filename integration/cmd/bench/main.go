@@ -85,7 +85,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.kind, "kind", "", "agents: light or real (default: as the scenario defines)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; each run includes every scenario once")
 	f.StringVar(&o.format, "format", "table", "table, markdown or json")
-	f.StringVar(&o.fill, "fill", "", "measure nothing; replace the table in this document with the figures from standard input, in the JSON format of this program")
+	f.StringVar(&o.fill, "fill", "", "measure nothing; update the table in this document, and the .jsonl file beside it, with the figures from standard input, in the JSON format of this program")
 	f.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure")
 	f.StringVar(&o.profiles, "cpuprofile", "", "directory for the managers' CPU profiles")
 	f.StringVar(&o.ctl, "bin", "bin/ctl", "the ctl binary for lab hosts; containerd and runc must be in the same directory")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -153,51 +154,96 @@ const (
 	tableEnds   = "<!-- bench: end -->"
 )
 
-// fill replaces the figures in a document by those in all. Scenarios that all does not contain keep theirs.
+// fill gives each row of the table in a document its figures from all. It adds no row, and
+// fails for one that all lacks.
 func fill(document string, all []line) (string, error) {
 	head, rest, begins := strings.Cut(document, tableBegins)
 	table, tail, ends := strings.Cut(rest, tableEnds)
 	if !begins || !ends {
 		return "", fmt.Errorf("found no %q followed by %q", strings.TrimSpace(tableBegins), tableEnds)
 	}
-	rows := strings.SplitAfter(markdown(all), "\n")
-	return head + tableBegins + strings.Join(slices.Concat(rows[:2], otherRows(table, all), rows[2:]), "") + tableEnds + tail, nil
+	current := map[string]string{}
+	for row := range strings.Lines(markdown(all)) {
+		current[rowName(row)] = row
+	}
+	var filled strings.Builder
+	for row := range strings.Lines(table) {
+		next, ok := current[rowName(row)]
+		if !ok {
+			return "", fmt.Errorf("found no figures for the row %q", rowName(row))
+		}
+		filled.WriteString(next)
+	}
+	return head + tableBegins + filled.String() + tableEnds + tail, nil
 }
 
-// otherRows returns the rows of a Markdown table whose scenarios exist and are not in all, with the figures
-// of their machines.
-func otherRows(table string, all []line) (rows []string) {
-	var machine []string // the last one, until a row follows
+// rowName returns the cells that identify a Markdown row: scenario, managers, agents and figure.
+func rowName(row string) string {
+	parts := strings.Split(strings.TrimPrefix(row, "|"), "|")
+	return strings.Join(strings.Fields(strings.Join(parts[:min(4, len(parts))], "|")), " ")
+}
+
+// merge returns the stored lines whose scenarios exist and were not measured again, with the
+// figures of their machines, and then the measured lines.
+func merge(stored, measured []line) (all []line) {
+	known := names(func(scenario) bool { return true })
+	var machine []line // the last one, until a line follows
 	former := ""
-	for row := range strings.Lines(table) {
-		name, _, _ := strings.Cut(strings.TrimPrefix(row, "| "), " ")
+	for _, l := range stored {
+		name := l.scenarioName()
 		if name == probed.name {
 			if former != name {
 				machine = nil
 			}
-			machine = append(machine, row)
-		} else if slices.Contains(names(func(scenario) bool { return true }), name) &&
-			!slices.ContainsFunc(all, func(l line) bool { return strings.Fields(l.Scenario)[0] == name }) {
-			rows, machine = append(append(rows, machine...), row), nil
+			machine = append(machine, l)
+		} else if slices.Contains(known, name) && !slices.ContainsFunc(measured, func(m line) bool { return m.scenarioName() == name }) {
+			all, machine = append(append(all, machine...), l), nil
 		}
 		former = name
 	}
-	return rows
+	return append(all, measured...)
 }
 
-// fillFile replaces the table in a file.
+// scenarioName returns the scenario without its number of replicas.
+func (l line) scenarioName() string {
+	name, _, _ := strings.Cut(l.Scenario, " ")
+	return name
+}
+
+// figuresFile returns the name of the file that has all figures of a document.
+func figuresFile(document string) string {
+	return strings.TrimSuffix(document, ".md") + ".jsonl"
+}
+
+// fillFile merges measured figures into the figuresFile of a document, and updates its table.
 func fillFile(name string, from io.Reader) error {
-	all, err := readLines(from)
+	measured, err := readLines(from)
 	if err != nil {
 		return fmt.Errorf("read figures: %w", err)
+	}
+	data, err := os.ReadFile(figuresFile(name))
+	if err != nil {
+		return err
+	}
+	stored, err := readLines(bytes.NewReader(data))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", figuresFile(name), err)
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
 		return err
 	}
+	all := merge(stored, measured)
 	filled, err := fill(string(text), all)
 	if err != nil {
 		return fmt.Errorf("fill %s: %w", name, err)
+	}
+	var figures bytes.Buffer
+	if err := print(&figures, "json", all); err != nil {
+		return err
+	}
+	if err := os.WriteFile(figuresFile(name), figures.Bytes(), 0o644); err != nil {
+		return err
 	}
 	return os.WriteFile(name, []byte(filled), 0o644)
 }

@@ -143,7 +143,7 @@ func TestJSONOutputFillsADocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := "above\n" + tableBegins + "old\n" + tableEnds + "below\n"
+	text := "above\n" + tableBegins + "| deploy ×10000 | 1 | 100 light | all running (s) | old |\n" + tableEnds + "below\n"
 	for range 2 {
 		if text, err = fill(text, all); err != nil {
 			t.Fatal(err)
@@ -153,12 +153,8 @@ func TestJSONOutputFillsADocument(t *testing.T) {
 	if !strings.Contains(text, row) || strings.Contains(text, "old") || !strings.HasPrefix(text, "above\n") || !strings.HasSuffix(text, "below\n") {
 		t.Errorf("filled:\n%s", text)
 	}
-	other := "| roll ×1000 | 1 | 100 light | rolled (s) | 1 | 1 | 1 |  |  |  |\n"
-	gone := strings.ReplaceAll(other, "roll", "gone")
-	machine := "| machine | 0 |  | load of the last minute | 7 | 7 | 7 |  |  |  |\n"
-	text = strings.Replace(text, tableEnds, machine+gone+machine+other+tableEnds, 1)
-	if text, err = fill(text, all); err != nil || strings.Count(text, machine+other) != 1 || strings.Count(text, machine) != 1 || strings.Contains(text, gone) || strings.Count(text, row) != 1 {
-		t.Errorf("filled again, %v:\n%s", err, text)
+	if _, err := fill(text, nil); err == nil {
+		t.Error("fill accepted a row without figures")
 	}
 	if _, err := fill("no table", all); err == nil {
 		t.Error("fill accepted a document without a table")
