@@ -35,7 +35,7 @@ func Flags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "registry-helper", KeepSpace: true, Usage: "pull images from a registry with the login that a credential helper prints: `REGISTRY=HELPER`, for example registry.example.com=ecr-login"},
 		&cli.StringSliceFlag{Name: "offer-device", KeepSpace: true, Usage: "offer the devices that match `PATTERN` to containers: a path such as /dev/ttyUSB*, a directory of devices, or CDI devices such as nvidia.com/gpu=*"},
 		&cli.StringSliceFlag{Name: "node-generic-resource", KeepSpace: true, Usage: "offer `KIND=NUMBER` of a resource that you define, such as gpu=2, for the reservations of services"},
-		&cli.StringFlag{Name: "userns-ids", Value: userns.DefaultPool.String(), Usage: "give containers with private users the user and group ids `FIRST-LAST`, 100000 to each; no user of the host may have one of them"},
+		&cli.StringFlag{Name: "userns-ids", Value: userns.DefaultPool.String(), Usage: "give containers with user namespaces the user and group ids `FIRST-LAST`, 100000 to each; no user of the host may have one of them"},
 		&cli.StringFlag{Name: "unlock-command", Usage: "unlock a locked manager with the key that the shell `COMMAND` prints, for example with systemd-creds (default: wait for \"ctl swarm unlock\")"},
 		&cli.StringFlag{Name: "backup-command", Usage: "on a manager, store each scheduled backup with the shell `COMMAND`, which reads the encrypted file from standard input and finds a name for it in $SKEP_BACKUP_NAME"},
 		&cli.BoolFlag{Name: "fips", Usage: "run in FIPS 140-3 mode, which a swarm may require (ctl swarm init --fips)"},

@@ -26,7 +26,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Name:      "explain",
 		Usage:     "show why a service, task or node is not as it should be",
 		ArgsUsage: "[SERVICE|TASK|NODE]",
-		Description: "Without an argument, the command says in two lines how the whole swarm is, as the page of \"ctl ui\" does. " +
+		Description: "Without an argument, the command says in two lines how the whole swarm is, as the web UI (\"ctl ui\") does. " +
 			"TASK is SERVICE.SLOT, such as web.1, or the id of a task. The likeliest cause comes first, with what led to it and the next command. " +
 			"Without a quorum, a manager answers from its last state. If a service and a node have the same name, use the id of the node.",
 		Flags: []cli.Flag{formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},

@@ -25,7 +25,7 @@ const maxKeyFile = 64 << 10
 // sourceFlags returns the flags that newSource reads. name is that of the flag for the release.
 func sourceFlags(name string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: name, Usage: "install `RELEASE`: a folder, a URL, a version or latest; with --unsigned also the one file or a package (default: this ctl, or the release of its version)"},
+		&cli.StringFlag{Name: name, Usage: "install `RELEASE`: a folder, a URL, a version or latest; with --unsigned also the self-contained binary or a package (default: this ctl, or the release of its version)"},
 		&cli.StringFlag{Name: "key", Usage: "check the signature of the release with the public key in `FILE` (default: the key of Skep's releases)"},
 		&cli.BoolFlag{Name: "unsigned", Usage: "do not check the signature of the release"},
 	}

@@ -92,7 +92,7 @@ func cert(s *iostreams.Streams) *cli.Command {
 			Aliases:   []string{"list"},
 			Usage:     "list the certificate of each task, or why it has none",
 			ArgsUsage: "[SERVICE]",
-			Description: "The manager asks the nodes. STATE is valid; reserve, if no manager has renewed the certificate and the task uses the one that its node has kept; " +
+			Description: "The manager asks the nodes. STATE is valid; reserve, if no manager has renewed the certificate and the task uses the fallback certificate that its node has kept; " +
 				"expired, also with the trust in its root; none; or unknown, if the node does not answer.",
 			Flags:  append(formatter.ListFlags(), conn.TimeoutFlag(conn.AnswerTimeout)),
 			Action: conn.With(s, listCertificates),

@@ -27,7 +27,7 @@ const printInterval = time.Second
 func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "stats",
-		Usage:       "show processor, memory, network and disk usage of running tasks",
+		Usage:       "show CPU, memory, network and disk usage of running tasks",
 		ArgsUsage:   "[SERVICE|TASK...]",
 		Description: "Without arguments, it shows all running tasks. It prints new values every second until it is interrupted.",
 		Flags: []cli.Flag{

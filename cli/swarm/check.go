@@ -18,7 +18,7 @@ import (
 func check(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "check",
-		Usage: "list where the swarm is weaker than it could be, and the commands that mend it",
+		Usage: "list where the swarm is weaker than it could be, and the commands that fix it",
 		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding. " +
 			"Read each command before you run it: a service can need what it removes. Replace words in capital letters.",
 		Flags: []cli.Flag{

@@ -121,7 +121,7 @@ var settings = []setting{
 	}},
 	{"trust-domain", "give services with --identity the SPIFFE ID spiffe://`DOMAIN`/service/NAME; it cannot change while a service has one", "CLUSTERID.skep", setTrustDomain},
 	{"service-cert-expiry", "let the certificates of services expire after `TIME`, at least 1m", "1h", setServiceCertExpiry},
-	{"service-cert-reserve", "let nodes keep a second certificate for each task, valid for `TIME`, for a time without managers (off: none)", "24h", setServiceCertReserve},
+	{"service-cert-reserve", "let nodes keep a fallback certificate for each task, valid for `TIME`, for a time without managers (off: none)", "24h", setServiceCertReserve},
 	{"token-issuer", "name `URL` as the issuer in the tokens of services", "https://DOMAIN", setTokenIssuer},
 	{"task-history-limit", "keep `NUMBER` tasks for each slot (negative: all)", "5", func(s *modelv1.ClusterSpec, text string) (err error) {
 		s.TaskHistory, err = strconv.ParseInt(text, 10, 32)

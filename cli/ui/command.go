@@ -39,8 +39,8 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "ui",
 		Usage: "show the swarm live in a browser",
-		Description: "The command serves the page on this machine, only to you and with your permissions. It prints a link that works once, for one minute, and opens it. " +
-			"In an ssh session, it prints the ssh command that brings the page to your own machine. It ends when no tab has shown the page for 30 minutes.",
+		Description: "The command serves the web UI on this machine, only to you and with your permissions. It prints a link that works once, for one minute, and opens it. " +
+			"In an ssh session, it prints the ssh command that brings the web UI to your own machine. It ends when no tab has shown it for 30 minutes.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "no-browser", Usage: "only print the link"},
 			&cli.StringFlag{Name: "listen", Usage: "listen at `ADDRESS`, such as 127.0.0.1:7777 (default: a random address and port of 127.0.0.0/8)"},
