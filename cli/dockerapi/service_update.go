@@ -28,28 +28,20 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	req.Spec, req.Template = proto.CloneOf(v.GetService().GetSpec()), proto.CloneOf(v.GetTemplate())
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
-	keepMaxDelay(req.GetSpec(), v.GetService().GetSpec().GetRestart())
+	servicespec.KeepMaxDelay(req.GetSpec(), v.GetService().GetSpec())
 	clusterspec.SetPlatforms(req.GetTemplate(), platformsAfter(v.GetTemplate(), shown.template, want.template))
 	req.NetworksRm, req.NetworksAdd = networkChanges(v, want.networks)
-	ignoreNoNewPrivileges(req, v.GetTemplate())
+	servicespec.DropRedundantNoNewPrivileges(req.GetTemplate(), v.GetTemplate(), func(t *modelv1.TaskTemplate) bool {
+		return len(req.GetNetworksRm())+len(req.GetNetworksAdd()) == 0 && proto.Equal(t, v.GetTemplate())
+	})
 	return nil
-}
-
-// keepMaxDelay gives spec the limit of a growing restart delay, which only Skep has. The limit rises with the delay, because
-// a client of Docker could not correct it.
-func keepMaxDelay(spec *modelv1.ServiceSpec, stored *modelv1.RestartPolicy) {
-	if stored.GetMaxDelay() == 0 || proto.Equal(spec.GetRestart(), stored) {
-		return
-	}
-	spec.Restart = cmp.Or(spec.GetRestart(), &modelv1.RestartPolicy{Delay: int64(servicespec.DefaultRestartDelay)})
-	spec.Restart.MaxDelay = max(stored.GetMaxDelay(), spec.GetRestart().GetDelay())
 }
 
 // keepReplicas keeps the number of replicas if an update has none, as "docker stack deploy" sends a service without one.
 // Docker sets it to 1, and so undoes each "service scale".
 func keepReplicas(want *modelv1.ServiceSpec, sent swarm.ServiceMode, stored *modelv1.ServiceSpec) {
-	if r := want.GetReplicated(); r != nil && stored.GetReplicated() != nil && (sent.Replicated == nil || sent.Replicated.Replicas == nil) {
-		r.Replicas = stored.GetReplicated().GetReplicas()
+	if want.GetReplicated() != nil && (sent.Replicated == nil || sent.Replicated.Replicas == nil) {
+		servicespec.KeepReplicas(want, stored)
 	}
 }
 

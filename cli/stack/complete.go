@@ -13,17 +13,5 @@ func completeService(old, spec *modelv1.ServiceSpec, template *modelv1.TaskTempl
 		return nil, nil, err
 	}
 	servicespec.Inherit(spec, old)
-	keepPolicies(spec, old)
 	return spec, template, servicespec.CheckChange(old, spec)
-}
-
-// keepPolicies gives a complete spec the settings for updates and restarts that was has and stack files do not. The limit of a
-// growing delay rises with the delay.
-func keepPolicies(spec, was *modelv1.ServiceSpec) {
-	if spec.GetUpdate() != nil { // a job has none
-		spec.Update.NoPrepare, spec.Rollback.NoPrepare = was.GetUpdate().GetNoPrepare(), was.GetRollback().GetNoPrepare()
-	}
-	if limit := was.GetRestart().GetMaxDelay(); limit != 0 {
-		spec.Restart.MaxDelay = max(limit, spec.GetRestart().GetDelay())
-	}
 }

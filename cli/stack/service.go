@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -147,21 +148,20 @@ type update struct {
 	hasPassword bool
 }
 
-// newUpdate compares a service with what it should be. Settings that stack files do not have stay as they are. The
+// newUpdate compares a service with what it should be. The table keyless has the settings that stack files lack. The
 // request contains only the parts that differ, because the managers would also replace all tasks for another order of two
 // capabilities. An update that is paused continues.
 func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) (u update, err error) {
 	was, wasTemplate := old.GetService().GetSpec(), old.GetTemplate()
 	wanted := proto.CloneOf(s.Spec)
-	wanted.Exclusive = was.GetExclusive()
 	if s.DefaultReplicas {
-		keepReplicas(wanted, was)
+		servicespec.KeepReplicas(wanted, was)
 	}
 	spec, template, err := completeService(was, wanted, connected(s))
 	if err != nil {
 		return u, err
 	}
-	spec.Schedule, template.Force, template.Networks = was.GetSchedule(), wasTemplate.GetForce(), wasTemplate.GetNetworks()
+	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
 	template.Container.Userns = containerspec.RequestedUserns(template.GetContainer().GetUserns(), wasTemplate.GetContainer().GetUserns())
 	request := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(old.GetService().GetId()),
 		Version: old.GetService().GetMeta().GetVersion(), Spec: spec, Template: template}
@@ -176,8 +176,11 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if a, b, err := completeService(was, was, wasTemplate); err == nil { // fills in what an older version has not stored
 		completeSpec, completeTemplate = a, b
 	}
-	before, after := networks.with(templateSettings(completeTemplate)), wantedNetworks.with(templateSettings(template))
-	ignoreNoNewPrivileges(before, after, wasTemplate.GetDefaults())
+	before := networks.with(templateSettings(completeTemplate))
+	servicespec.DropRedundantNoNewPrivileges(template, wasTemplate, func(t *modelv1.TaskTemplate) bool {
+		return maps.Equal(before, wantedNetworks.with(templateSettings(t)))
+	})
+	after := wantedNetworks.with(templateSettings(template))
 	if d.have.team != nil && !maps.Equal(before, after) { // as the leader does
 		teamspec.LimitTasks(template, wasTemplate)
 		after = wantedNetworks.with(templateSettings(template))
@@ -210,24 +213,6 @@ func templateSettings(t *modelv1.TaskTemplate) settings {
 	all := settingsOf(t)
 	delete(all, "deploy.placement.platforms")
 	return all
-}
-
-// keepReplicas gives a spec the number of tasks that another one has, if both have the same mode.
-func keepReplicas(spec, was *modelv1.ServiceSpec) {
-	if spec.GetReplicated() != nil && was.GetReplicated() != nil {
-		spec.GetReplicated().Replicas = was.GetReplicated().GetReplicas()
-	}
-	if job, old := spec.GetReplicatedJob(), was.GetReplicatedJob(); job != nil && old != nil {
-		job.Completions, job.MaxConcurrent = old.GetCompletions(), old.GetMaxConcurrent()
-	}
-}
-
-// ignoreNoNewPrivileges removes that setting from after if it is the only change, and the defaults of the service forbid
-// new privileges anyway. Earlier versions did not store it, so it would replace the tasks of an unchanged file.
-func ignoreNoNewPrivileges(before, after settings, defaults uint32) {
-	if d := compare(before, after); len(d) == 1 && d[0].name == noNewPrivileges && !clusterspec.AllowsNewPrivileges(defaults) {
-		delete(after, noNewPrivileges)
-	}
 }
 
 // withVolumeOptions returns a template with the options of the volumes in another one, for the same targets.

@@ -23,9 +23,6 @@ type settings map[string]string
 // hidden is the name of fields that are no settings of a stack file.
 const hidden = "-"
 
-// noNewPrivileges is the name of the security option.
-const noNewPrivileges = "security_opt.no-new-privileges"
-
 // identity is the name of the identity, which is a setting also without options.
 const identity = "x-skep.identity"
 
@@ -72,7 +69,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.FileReference.file":         hidden,
 	"skep.model.v1.FileReference.template":     hidden,
 
-	"skep.model.v1.ContainerSpec.no_new_privileges": noNewPrivileges,
+	"skep.model.v1.ContainerSpec.no_new_privileges": "security_opt.no-new-privileges",
 }
 
 // settingsOf returns the settings of a spec or a template.
