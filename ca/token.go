@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 )
 
@@ -69,21 +70,21 @@ func ParseToken(s string) (Token, error) {
 		parts = append([]string{parts[0], tokenFormat}, parts[3:]...)
 	}
 	if len(parts) != 4 {
-		return Token{}, fmt.Errorf("token: want 4 parts separated by dashes, got %d", len(parts))
+		return Token{}, fmt.Errorf("%s: want 4 parts separated by dashes, got %d", phrase.InvalidToken, len(parts))
 	}
 	if parts[0] != tokenPrefix {
-		return Token{}, fmt.Errorf("token: it does not begin with %s", tokenPrefix)
+		return Token{}, fmt.Errorf("%s: it does not begin with %s", phrase.InvalidToken, tokenPrefix)
 	}
 	if parts[1] != tokenFormat {
-		return Token{}, fmt.Errorf("token: format is not %s: another version created it", tokenFormat)
+		return Token{}, fmt.Errorf("%s: format is not %s: another version created it", phrase.InvalidToken, tokenFormat)
 	}
 	digest, ok := ParseDigest(parts[2])
 	if !ok {
-		return Token{}, fmt.Errorf("token: third part is not a digest of %d base-36 digits", digestDigits)
+		return Token{}, fmt.Errorf("%s: third part is not a digest of %d base-36 digits", phrase.InvalidToken, digestDigits)
 	}
 	secret, err := id.Parse(parts[3])
 	if err != nil {
-		return Token{}, fmt.Errorf("token: last part is not a secret of %d base-36 digits", id.Digits)
+		return Token{}, fmt.Errorf("%s: last part is not a secret of %d base-36 digits", phrase.InvalidToken, id.Digits)
 	}
 	return Token{Digest: digest, Secret: sealed.NewSecret(secret[:]), FIPS: fips}, nil
 }

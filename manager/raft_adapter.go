@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/membership"
@@ -129,7 +130,7 @@ func (a raftAdapter) noLeader() error {
 		}
 		name, since := a.unreachablePeer(v)
 		if d := time.Since(since).Round(time.Second); d > 0 {
-			name += fmt.Sprintf(" for %v", d)
+			name = phrase.WithSilence(name, d)
 		}
 		unreachable = append(unreachable, name)
 	}

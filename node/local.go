@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/manager/auditor"
@@ -192,7 +193,7 @@ func (n *Node) mayLeaveStopped(force bool) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return errInactive()
 	case errors.Is(err, keystore.ErrLocked) && !force:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this manager is locked: it cannot inform the other managers or check whether it is the last one"),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: it cannot inform the other managers or check whether it is the last one", phrase.Locked),
 			`unlock it first with "ctl swarm unlock", or leave with "ctl swarm leave --force" and remove it on another manager with "ctl node rm --force"`)
 	}
 	return nil

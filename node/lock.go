@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/agent"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -25,7 +26,7 @@ import (
 
 // errLocked returns the error for an action that needs the keys of a locked manager.
 func errLocked() error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this manager is locked: its keys are encrypted until it gets the unlock key"),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: its keys are encrypted until it gets the unlock key", phrase.Locked),
 		`unlock it with "ctl swarm unlock"; show the key on an unlocked manager with "ctl swarm unlock-key"`)
 }
 
@@ -151,7 +152,7 @@ func (n *Node) requireLocked() error {
 	if _, _, err := n.keys.IDs(); err != nil {
 		return errInactive()
 	}
-	return rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is not locked")
+	return rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.NotLocked)
 }
 
 // describeLock adds the state of the lock to the response of "ctl info".

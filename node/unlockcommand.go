@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/internal/textfile"
@@ -72,5 +73,5 @@ func errorLine(output []byte) string {
 	if line == "" || sealed.MayContainUnlockKey(output) {
 		return ""
 	}
-	return ": error output " + fmt.Sprintf("%q", line)
+	return ": " + phrase.ErrorOutput(line)
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/internal/textfile"
@@ -54,7 +55,7 @@ func (r *Runtime) nodeLogin(ctx context.Context, ref string) (credentials, error
 	case err != nil && ctx.Err() != nil:
 		return credentials{}, fmt.Errorf("pull image %s: %w", ref, ctx.Err())
 	case err != nil:
-		return credentials{}, registryAway(fmt.Errorf("image %s: credential helper %s for registry %s: %w", shortReference(ref), filepath.Base(program), registry, err))
+		return credentials{}, registryAway(fmt.Errorf("image %s: %s: %w", shortReference(ref), phrase.CredentialHelper(filepath.Base(program), registry), err))
 	}
 	return found, nil
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/hostsfile"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
@@ -74,50 +75,50 @@ func pullError(ref string, creds credentials, err error) error {
 		dialed *net.OpError
 		asked  *url.Error
 	)
-	at, image := registryOf(ref), "image "+shortReference(ref)
+	at, image := registryOf(ref), shortReference(ref)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("pull image %s: %w", ref, context.Canceled)
 	case errors.As(err, &late):
-		return registryAway(fmt.Errorf("%s: registry %w", image, late))
+		return registryAway(phrase.RegistryErrorf(image, "%w", late))
 	case errors.As(err, &limit):
-		return registryAway(fmt.Errorf("%s: registry %w; a user who is logged in may pull more: %s", image, limit, loginHint(at)))
+		return registryAway(phrase.RegistryErrorf(image, "%w; a user who is logged in may pull more: %s", limit, loginHint(at)))
 	case errors.As(err, &store):
-		return registryAway(fmt.Errorf("%s: registry %s keeps its layers in a store, and %w", image, at, store))
+		return registryAway(phrase.RegistryErrorf(image, "%s keeps its layers in a store, and %w", at, store))
 	case errors.As(err, &dialed) && dialed.Op == "dial" && dialed.Net != "unix":
-		return registryAway(fmt.Errorf("%s: registry %s cannot be reached: %w", image, at, dialed))
+		return registryAway(phrase.RegistryErrorf(image, "%s cannot be reached: %w", at, dialed))
 	case errors.As(err, &status):
 		return answerError(ref, creds, statusError{host: hostOf(status.RequestURL), code: status.StatusCode, message: explanation(status.Body)})
 	case errors.Is(err, docker.ErrInvalidAuthorization):
 		return answerError(ref, creds, statusError{host: at, code: http.StatusUnauthorized})
 	case errors.As(err, &asked):
-		return registryAway(fmt.Errorf("%s: registry %s: request to %s: %w%s", image, at, hostOf(asked.URL), queriesRemoved{asked.Err}, tlsHint(at, asked)))
+		return registryAway(phrase.RegistryErrorf(image, "%s: request to %s: %w%s", at, hostOf(asked.URL), queriesRemoved{asked.Err}, tlsHint(at, asked)))
 	case isBroken(err):
-		return registryAway(fmt.Errorf("%s: the download from registry %s has stopped: %w", image, at, err))
+		return registryAway(fmt.Errorf("image %s: the download from registry %s has stopped: %w", image, at, err))
 	case errdefs.IsNotFound(err) && strings.Contains(err.Error(), fetchFailed):
-		return registryAway(fmt.Errorf("%s: registry %s has it, but %w", image, at, errPartMissing))
+		return registryAway(phrase.UnusableImage(image, at, errPartMissing))
 	case exec.Unavailable(err):
 		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
 	case errdefs.IsNotFound(err):
 		if strings.Contains(err.Error(), "no match for platform") {
-			return taskstate.Reject(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.Format(hostPlatform())))
+			return taskstate.Reject(phrase.UnusableImage(image, at, fmt.Errorf("not for %s", platforms.Format(hostPlatform()))))
 		}
-		return taskstate.Reject(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
+		return taskstate.Reject(missingError{phrase.MissingImage(image, at)})
 	default:
-		return taskstate.Reject(fmt.Errorf("%s: %w", image, queriesRemoved{err}))
+		return taskstate.Reject(fmt.Errorf("image %s: %w", image, queriesRemoved{err}))
 	}
 }
 
 // answerError returns the rejection for an answer of a registry, of one of its mirrors or of its service for tokens.
 func answerError(ref string, creds credentials, answer statusError) error {
-	at, image := registryOf(ref), "image "+shortReference(ref)
+	at, image := registryOf(ref), shortReference(ref)
 	switch {
 	case answer.code == http.StatusUnauthorized || answer.code == http.StatusForbidden:
-		return taskstate.Reject(refusalError{fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at, answer))})
+		return taskstate.Reject(refusalError{phrase.RefusedPull(image, at, creds.refusalText(at, answer))})
 	case answer.host == at:
-		return registryAway(fmt.Errorf("%s: registry %w", image, answer))
+		return registryAway(phrase.RegistryErrorf(image, "%w", answer))
 	}
-	return registryAway(fmt.Errorf("%s: registry %s: %w", image, at, answer))
+	return registryAway(phrase.RegistryErrorf(image, "%s: %w", at, answer))
 }
 
 // loginHint returns the hint how a service gets credentials for a registry.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -74,5 +75,5 @@ func words(output *exec.Output) string {
 
 // failure returns the result of a check that failed.
 func failure(why string) result {
-	return result{reason: rpc.OneLine("unhealthy: "+strings.TrimSuffix(why, ": "), maxReason)}
+	return result{reason: rpc.OneLine(phrase.Unhealthy.With(strings.TrimSuffix(why, ": ")), maxReason)}
 }

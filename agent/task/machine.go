@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
@@ -173,9 +174,9 @@ func waitTransition(o Outcome) Transition {
 	case o.Exit.Code == 0:
 		return Transition{State: taskstate.Complete, Error: withOOMKills("", o.Exit), Exit: o.Exit}
 	}
-	why := fmt.Sprintf("task: non-zero exit (%d)", o.Exit.Code)
+	why := phrase.NonZeroExit(o.Exit.Code)
 	if o.Exit.OOM {
-		why += ": out of memory"
+		why = phrase.OutOfMemory(why)
 	}
 	if o.Exit.Hint != "" {
 		why += ": " + o.Exit.Hint
@@ -184,7 +185,7 @@ func waitTransition(o Outcome) Transition {
 }
 
 // withOOMKills returns the error of a task, which can be empty, with the processes that the kernel has killed before its
-// end. The managers recognise a lack of memory by the last words.
+// end.
 func withOOMKills(why string, exit *exec.Exit) string {
 	if exit == nil || exit.OOM || exit.OOMKills == 0 {
 		return why
@@ -193,7 +194,7 @@ func withOOMKills(why string, exit *exec.Exit) string {
 	if exit.OOMKills > 1 {
 		processes = fmt.Sprintf("%d processes", exit.OOMKills)
 	}
-	return cmp.Or(why, "task") + ": the kernel killed " + processes + ": out of memory"
+	return phrase.OutOfMemory(cmp.Or(why, "task") + ": the kernel killed " + processes)
 }
 
 // unhealthyTransition returns the effect of Stop on a task that the managers want to run, but that

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/internal/wait"
@@ -120,7 +121,7 @@ func (m *Manager) Remove(ctx context.Context, req *dispatchv1.RemoveVolumeReques
 	case err != nil:
 		return nil, err
 	case !user.IsZero():
-		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by task %s", name, user)
+		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.VolumeInUse(name, "task "+user.String()))
 	}
 	if err := m.checkDisks(name, r); err != nil {
 		return nil, err

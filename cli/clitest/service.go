@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -204,7 +205,7 @@ func (s *Swarm) BalanceServices(_ context.Context, q *controlv1.BalanceServicesR
 	s.BalanceRequest = q
 	if !q.GetDryRun() {
 		for _, v := range s.Services {
-			if !strings.Contains(v.Service.GetUpdate().GetMessage(), " tasks moved: ") { // otherwise the test has chosen the result
+			if !phrase.IsMovesFailed(v.Service.GetUpdate().GetMessage()) { // otherwise the test has chosen the result
 				v.Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_COMPLETED, Message: "tasks moved"}
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/firstgc"
+	"github.com/skep-project/skep/internal/phrase"
 )
 
 // A detachedCommand is a hidden command that the daemon starts as a process that outlives it.
@@ -43,7 +44,7 @@ func (d detachedCommand) start(c *cli.Context, s *iostreams.Streams) error {
 		return err
 	}
 	if c.Args().Present() {
-		return iostreams.UsageError("%s: unexpected argument %q", d.name, c.Args().First())
+		return iostreams.UsageError("%s: %s", d.name, phrase.UnexpectedArgument(c.Args().First()))
 	}
 	var names []string
 	missing := false

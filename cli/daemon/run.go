@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/firstgc"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/node"
 	"github.com/skep-project/skep/node/metrics"
 )
@@ -29,7 +30,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		return err
 	}
 	if c.Args().Present() {
-		return iostreams.UsageError("daemon: unexpected argument %q", c.Args().First())
+		return iostreams.UsageError("daemon: %s", phrase.UnexpectedArgument(c.Args().First()))
 	}
 	if above := c.Int("image-cleanup-above"); above < 0 || above > 99 {
 		return iostreams.UsageError("image-cleanup-above %d: want a percentage from 0 to 99", above)

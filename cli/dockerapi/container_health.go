@@ -1,10 +1,9 @@
 package dockerapi
 
 import (
-	"strings"
-
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -20,7 +19,7 @@ func healthOf(t *modelv1.Task, svc *controlv1.ServiceView) container.HealthStatu
 		return container.NoHealthcheck
 	case status.GetState() == taskstate.Starting:
 		return container.Starting
-	case len(test) == 0 && !strings.HasPrefix(status.GetError(), string(container.Unhealthy)):
+	case len(test) == 0 && !phrase.Unhealthy.Begins(status.GetError()):
 		return container.NoHealthcheck
 	case status.GetState() == taskstate.Running:
 		return container.Healthy

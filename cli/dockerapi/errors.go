@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/common"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
@@ -19,11 +20,11 @@ func writeError(w http.ResponseWriter, err error) {
 // errorMessage returns an error with its hint on a second line, which the docker command prints too.
 func errorMessage(err error) string {
 	message, hint := err.Error(), rpc.HintOf(err)
-	if detail, ok := strings.CutPrefix(message, outOfSequence+": "); ok && hint != "" { // clients expect these words at the end
-		return detail + "; " + hint + ": " + outOfSequence
+	if detail, ok := phrase.OutOfSequence.Cut(message); ok && hint != "" { // clients expect these words at the end
+		return detail + "; " + hint + ": " + string(phrase.OutOfSequence)
 	}
 	for _, w := range dockersWords {
-		if strings.HasPrefix(message, w.ours) {
+		if w.ours.Begins(message) {
 			message = w.dockers + ": " + message
 		}
 	}
@@ -33,14 +34,14 @@ func errorMessage(err error) string {
 	return message
 }
 
-// outOfSequence begins the error of a change that is based on an old version of its object.
-const outOfSequence = "update out of sequence"
-
 // dockersWords lists words that clients search in errors, by the beginning of the daemon's error.
-var dockersWords = []struct{ ours, dockers string }{
-	{"this node is not locked", "swarm is not locked"},
-	{"this manager is locked", "Swarm is encrypted and needs to be unlocked"},
-	{"token: ", "invalid join token"},
+var dockersWords = []struct {
+	ours    phrase.Label
+	dockers string
+}{
+	{phrase.NotLocked, "swarm is not locked"},
+	{phrase.Locked, "Swarm is encrypted and needs to be unlocked"},
+	{phrase.InvalidToken, "invalid join token"},
 }
 
 // notFound returns the error for an object that is being removed. The managers still have it, but for clients it is gone.

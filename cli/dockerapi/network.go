@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerip"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -182,7 +183,7 @@ func (s *Server) createNetwork(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	resp, err := s.api.CreateNetwork(r.Context(), &controlv1.CreateNetworkRequest{RequestId: requestID(), Spec: spec})
-	if errdefs.IsAlreadyExists(err) && strings.HasSuffix(err.Error(), " already exists") { // and not one of its subnets
+	if errdefs.IsAlreadyExists(err) && phrase.IsNetworkExists(err.Error()) { // and not one of its subnets
 		err = rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network with name %s already exists", spec.GetName()), rpc.HintOf(err))
 	}
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/cli/dockerapi/filter"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
@@ -29,7 +30,7 @@ func readVersion(r *http.Request) (uint64, error) {
 	text := r.URL.Query().Get("version")
 	version, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || version == 0 { // clients send 0 if an answer had no version
-		return 0, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "update out of sequence: version %q of the object is not valid", rpc.OneLine(text, 40)),
+		return 0, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s: version %q of the object is not valid", phrase.OutOfSequence, rpc.OneLine(text, 40)),
 			"read the object again and repeat the change")
 	}
 	return version, nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -86,7 +87,7 @@ func (s *Server) updateSwarm(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	if have := settingsVersion(now.GetSpec()); have != version {
-		return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "update out of sequence: the swarm's settings have version %d, the change is based on version %d", have, version),
+		return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "%s: the swarm's settings have version %d, the change is based on version %d", phrase.OutOfSequence, have, version),
 			"read them again and repeat the change")
 	}
 	kept := clusterToDocker(spec)

@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -220,7 +221,7 @@ func dockerTaskStatus(v *controlv1.TaskView) swarm.TaskStatus {
 	case v.GetUnknownSince() != 0:
 		out.Message = "state unknown since " + timeOf(v.GetUnknownSince()).Format(time.RFC3339) + ": no contact with the node"
 	case out.Err == "" && state == taskstate.Failed && status.GetExitCode() != 0:
-		out.Err = fmt.Sprintf("task: non-zero exit (%d)", status.GetExitCode())
+		out.Err = phrase.NonZeroExit(status.GetExitCode())
 	case out.Err == "" && !taskstate.Terminal(state):
 		out.Err = v.GetTask().GetReason()
 	}

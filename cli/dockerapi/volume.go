@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -109,7 +110,7 @@ func (s *Server) removeVolume(r *http.Request) (response, error) {
 	if errdefs.IsNotFound(err) && isSet(r, "force") { // as in Docker
 		err = nil
 	}
-	if errdefs.IsFailedPrecondition(err) && strings.Contains(err.Error(), " is in use by ") { // Terraform then tries again
+	if errdefs.IsFailedPrecondition(err) && phrase.IsVolumeInUse(err.Error()) { // Terraform then tries again
 		err = withWords(errdefs.ErrConflict, "volume is in use", err)
 	}
 	return response{status: http.StatusNoContent}, err

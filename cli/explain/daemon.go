@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -49,10 +50,9 @@ func quorum(unreachable []string, daemon *localv1.InfoResponse, last *controlv1.
 	f := &controlv1.Finding{Cause: "the swarm has no leader, because too few managers respond", Command: "journalctl -u skep -n 50"}
 	since := daemon.GetUnreachableSince()
 	for _, name := range unreachable {
-		name, silence, measured := strings.Cut(name, ") for ") // a refusal names "dev02 (192.0.2.2:2377) for 12s"
+		name, silence, measured := phrase.CutSilence(name)
 		text := name + " does not respond"
 		if measured {
-			name += ")"
 			text = name + " has not responded for " + silence
 		}
 		if i := slices.Index(daemon.GetUnreachableManagers(), name); i >= 0 && i < len(since) && since[i] != 0 {

@@ -2,11 +2,11 @@ package formatter
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -147,7 +147,7 @@ func taskError(t *controlv1.TaskView, whole bool) string {
 	switch {
 	case text != "":
 	case status.GetState() == taskstate.Failed && status.GetExitCode() != 0:
-		text = fmt.Sprintf("task: non-zero exit (%d)", status.GetExitCode())
+		text = phrase.NonZeroExit(status.GetExitCode())
 	case !taskstate.Terminal(status.GetState()):
 		text = t.GetTask().GetReason()
 	}
@@ -160,6 +160,3 @@ func taskError(t *controlv1.TaskView, whole bool) string {
 	}
 	return `"` + text + `"`
 }
-
-// IsMissingImage reports whether an error says that the registry of an image has answered that it does not have the image.
-func IsMissingImage(text string) bool { return strings.HasPrefix(text, "no such image ") }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/skep-project/skep/internal/phrase"
 )
 
 // The exit codes of ctl.
@@ -103,13 +105,13 @@ func Report(w io.Writer, err error, hintOf func(error) string) int {
 		}
 		return code
 	}
-	_, _ = fmt.Fprintln(w, "ctl: "+oneLine(message(err))) // no way to report a failed write to stderr
+	_, _ = fmt.Fprintln(w, phrase.ErrorLine.With(oneLine(message(err)))) // no way to report a failed write to stderr
 	hint := findHint(err)
 	if hint == "" && hintOf != nil {
 		hint = hintOf(err)
 	}
 	if hint != "" {
-		_, _ = fmt.Fprintln(w, "ctl: hint: "+oneLine(hint)) // as above
+		_, _ = fmt.Fprintln(w, phrase.HintLine.With(oneLine(hint))) // as above
 	}
 	return Code(err)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/durable"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 )
@@ -140,7 +141,7 @@ func (c UnlockKeyCommand) Store(ctx context.Context, keys []string) error {
 		err = errors.New("it has not read all of its standard input, which has the key")
 	}
 	if line := subprocess.LastLine(out.Stderr); line != "" && !sealed.MayContainUnlockKey(out.Stderr) {
-		return fmt.Errorf("--unlock-key-command: %w: error output %q", err, line)
+		return fmt.Errorf("--unlock-key-command: %w: %s", err, phrase.ErrorOutput(line))
 	}
 	return fmt.Errorf("--unlock-key-command: %w", err)
 }

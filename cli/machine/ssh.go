@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 )
@@ -294,9 +295,9 @@ func scriptError(code int, stderr string) error {
 	hint := ""
 	for line := range strings.Lines(stderr) {
 		line = strings.TrimSpace(line)
-		if text, is := strings.CutPrefix(line, "ctl: hint: "); is {
+		if text, is := phrase.HintLine.Cut(line); is {
 			hint = "on the host: " + rpc.OneLine(text, maxBytes)
-		} else if text, is := strings.CutPrefix(line, "ctl: "); is {
+		} else if text, is := phrase.ErrorLine.Cut(line); is {
 			lines = []string{text} // the lines before it are progress
 		} else if line != "" {
 			lines = append(lines, line)

@@ -3,7 +3,7 @@ package progress
 import (
 	"strings"
 
-	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,7 +30,7 @@ func (v *View) missingImage(slots uint64, counts func(*modelv1.Task) bool) error
 	rejected, reason := map[string]bool{}, ""
 	for id, t := range v.tasks {
 		status := t.GetTask().GetStatus()
-		if counts(t.GetTask()) && !v.earlier[id] && status.GetState() == taskstate.Rejected && formatter.IsMissingImage(status.GetError()) {
+		if counts(t.GetTask()) && !v.earlier[id] && status.GetState() == taskstate.Rejected && phrase.IsMissingImage(status.GetError()) {
 			rejected[slotKey(t)], reason = true, strings.Join(strings.Fields(status.GetError()), " ")
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -142,7 +143,7 @@ func (v *View) Report() Report {
 	}
 	if !v.goal.Update {
 		if Paused(state) && !r.Converged && v.failedSince() {
-			r.Fault = fmt.Errorf("tasks of the paused update fail: %s", strings.TrimPrefix(message, "update paused: "))
+			r.Fault = fmt.Errorf("tasks of the paused update fail: %s", phrase.UpdatePaused.Trim(message))
 		}
 		return r
 	}
@@ -152,17 +153,17 @@ func (v *View) Report() Report {
 	case modelv1.UpdateState_UPDATE_STATE_COMPLETED:
 		r.Monitored = !v.failedSince() // with --update-failure-action continue, an update completes although its tasks fail
 		// A task does not run on its next node, see package orchestrate.
-		if v.goal.Moves && strings.Contains(message, " tasks moved: ") {
+		if v.goal.Moves && phrase.IsMovesFailed(message) {
 			r.Fault = errors.New(message)
 		}
 	case modelv1.UpdateState_UPDATE_STATE_PAUSED:
-		r.Fault = fmt.Errorf("service update paused: %s", strings.TrimPrefix(message, "update paused: "))
+		r.Fault = fmt.Errorf("service update paused: %s", phrase.UpdatePaused.Trim(message))
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
-		r.Fault = fmt.Errorf("service rollback paused: %s", strings.TrimPrefix(message, "rollback paused: "))
+		r.Fault = fmt.Errorf("service rollback paused: %s", phrase.RollbackPaused.Trim(message))
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		r.Monitored = true
 		if !v.goal.Rollback && r.Converged {
-			r.Fault = fmt.Errorf("service update rolled back: %s", strings.TrimPrefix(message, "update rolled back: "))
+			r.Fault = fmt.Errorf("service update rolled back: %s", phrase.UpdateRolledBack.Trim(message))
 		}
 	}
 	return r

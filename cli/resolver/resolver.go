@@ -18,9 +18,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/registry"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -110,7 +110,7 @@ func (r *Resolver) Pin(ctx context.Context, image, service string, auth *modelv1
 // warn reports why an image has no digest.
 func (r *Resolver) warn(image string, err error) {
 	text := err.Error()
-	if !formatter.IsMissingImage(text) { // the rest does not matter then
+	if !phrase.IsMissingImage(text) { // the rest does not matter then
 		text = fmt.Sprintf("the digest of image %s is not known, so nodes may run different images of this tag: %s", image, text)
 	}
 	r.api.Streams().Warn(text)

@@ -1,8 +1,7 @@
 package support
 
 import (
-	"regexp"
-
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/report"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -22,9 +21,6 @@ func (b *bundle) learnSettings(c *modelv1.Cluster, networks []*modelv1.Network) 
 		b.mask.Learn(v.GetService().GetSpec(), v.GetTemplate(), v.GetPreviousTemplate())
 	}
 }
-
-// plainExit matches the errors of tasks that quote nothing.
-var plainExit = regexp.MustCompile(`^task: non-zero exit \(\d+\)(: out of memory)?$`)
 
 // learnOldErrors adds the whole errors of tasks whose settings the managers do not show: those of revisions other than the
 // current and the previous one. An error that a task with known settings also has quotes only those.
@@ -47,7 +43,7 @@ func (b *bundle) learnOldErrors(tasks []*controlv1.TaskView) {
 
 // learnError adds the whole error of a task to the mask, unless the mask has all that it can quote.
 func (b *bundle) learnError(text string) {
-	if !b.knownErrors[text] && !plainExit.MatchString(text) {
+	if !b.knownErrors[text] && !phrase.IsPlainExit(text) {
 		b.mask.AddWhole(text)
 	}
 }

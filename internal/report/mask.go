@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/skep-project/skep/internal/phrase"
 )
 
 // Masked replaces a text that may be secret.
@@ -37,7 +39,7 @@ var shapes = []*regexp.Regexp{
 	regexp.MustCompile(secretName + `\\?["']? *[=:] *` + quotedOrWord),
 	regexp.MustCompile(`--[\w-]*` + secretName + ` +` + quotedOrWord),
 	// The command and the output of health checks, the output of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
-	regexp.MustCompile(`(?:unhealthy: |its health check is: |error output |error_output\W|credential helper \S+ for registry \S+ |unexpected argument )(.+)`),
+	regexp.MustCompile(phrase.QuotePattern),
 }
 
 // longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/manager/backup/seal"
 	"github.com/skep-project/skep/manager/store"
@@ -50,7 +51,7 @@ func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (s
 	name := fmt.Sprintf("skep-%s-%s.backup", cluster.Short(), about.At.UTC().Format("20060102T150405Z"))
 	if output, err := c.run(ctx, name, file); err != nil {
 		if ctx.Err() == nil {
-			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), slog.String("error_output", output))
+			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), slog.String(phrase.ErrorOutputKey, output))
 		}
 		return 0, fmt.Errorf("backup command: %w", err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
@@ -99,7 +100,7 @@ func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) err
 		return err
 	}
 	if _, held := tx.Holder(store.ClaimNetworkName, name); held {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network %s already exists", name), "choose another name")
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s", phrase.NetworkExists(name)), "choose another name")
 	}
 	newest, count := newestChosen(tx.Whole())
 	if count >= maxNetworks {

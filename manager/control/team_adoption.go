@@ -28,7 +28,7 @@ const silentNode = "does not answer, so its volumes are unknown"
 var remedies = []struct{ obstacle, hint string }{
 	{teamspec.NoMemoryLimit, "set a limit with: ctl service update --limit-memory SIZE SERVICE"},
 	{teamspec.HostUsers, "give private users with: ctl service update --userns private SERVICE"},
-	{"does not satisfy", "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
+	{teams.Unsatisfied, "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
 	{silentNode, "wait for a node that is down, or remove it: ctl node rm --force NODE"},
 }
 

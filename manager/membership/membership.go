@@ -26,6 +26,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -327,10 +328,6 @@ func refusePublishedPort(ctx context.Context, snap *store.Snapshot, node id.ID, 
 	return nil
 }
 
-// leftReason is the reason for the role of a former manager that leaves the swarm. Its node is still ready for a moment.
-// The choice of the witness compares the stored text, so it must not change.
-const leftReason = "removed from the managers because it has left the swarm"
-
 // Leave removes the caller from the group because it leaves the swarm.
 func (s *Server) Leave(ctx context.Context, _ *raftv1.LeaveRequest) (*raftv1.LeaveResponse, error) {
 	caller, ok := rpc.FromContext(ctx)
@@ -346,7 +343,7 @@ func (s *Server) Leave(ctx context.Context, _ *raftv1.LeaveRequest) (*raftv1.Lea
 	if m == nil {
 		return &raftv1.LeaveResponse{}, nil
 	}
-	reason := leftReason
+	reason := phrase.ManagerLeft
 	if store.IsWitness(m) {
 		reason = ""
 	}

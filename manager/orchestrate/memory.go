@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,7 +41,7 @@ func (p *planner) recall(t *Task) *modelv1.SlotMemory {
 	if t.RanAt != 0 && min(t.until(), p.now)-t.RanAt >= steadyAfter {
 		m.ShortRuns = 0
 	}
-	if !t.endedByItself() || cmp.Or(t.stopReason, t.Reason) == failedMoveReason {
+	if !t.endedByItself() || cmp.Or(t.stopReason, t.Reason) == phrase.FailedMove {
 		return m
 	}
 	policy := p.Service.GetSpec().GetRestart()

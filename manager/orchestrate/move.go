@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -18,10 +18,6 @@ func MoveTasks(s *modelv1.Service, moves []*modelv1.TaskMove, now int64) {
 	s.Update = &modelv1.UpdateStatus{
 		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: "moving tasks to other nodes"}
 }
-
-// failedMoveReason marks a task that has failed on the next node of a move, so that it uses no restart attempt after the
-// move has ended. Stored tasks have this text: it must not change.
-const failedMoveReason = "the move to this node has failed"
 
 // A move replaces the task moved of a slot by one on the node to.
 type move struct {
@@ -43,7 +39,7 @@ func (p *planner) advanceMoves() {
 		next := m.to
 		if t := p.failedMove(m); t != nil {
 			if next = m.moved.Node; t.Node != next {
-				t.stopReason = failedMoveReason
+				t.stopReason = phrase.FailedMove
 			}
 		}
 		if p.stays(m, halted) {
@@ -130,16 +126,16 @@ func (p *planner) movePace(s *slot) progress {
 }
 
 // movesMessage returns the result of the moves. wanted counts those in slots that still exist, and failed is the first task that has
-// failed, or nil. Clients recognize a failure by the colon.
+// failed, or nil.
 func (p *planner) movesMessage(moved, wanted int, failed *Task) string {
-	text := fmt.Sprintf("%d of %d tasks moved", moved, len(p.svc.GetMoves()))
+	total := len(p.svc.GetMoves())
 	switch {
 	case failed != nil:
-		return fmt.Sprintf("%s: task %s %s", text, failed.ID, failureText(failed.Observed))
+		return phrase.MovesFailed(moved, total, fmt.Sprintf("task %s %s", failed.ID, failureText(failed.Observed)))
 	case p.paused():
-		return strings.Replace(p.svc.GetUpdate().GetMessage(), "update paused", "tasks not moved", 1)
+		return phrase.TasksNotMoved(p.svc.GetUpdate().GetMessage())
 	case moved < wanted:
-		return text + ": a task does not run on its next node"
+		return phrase.MovesFailed(moved, total, "a task does not run on its next node")
 	}
-	return text
+	return phrase.TasksMoved(moved, total)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -77,13 +78,13 @@ func (p *planner) fail(t *Task) {
 	what := fmt.Sprintf("task %s %s", t.ID, failureText(t.Observed))
 	switch {
 	case p.rollingBack():
-		p.setStatus(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, "rollback paused: "+what)
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, phrase.RollbackPaused.With(what))
 	case p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK:
-		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, "update paused: "+what)
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, phrase.UpdatePaused.With(what))
 	case p.svc.GetPrevious() == 0:
-		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, "update paused: "+what+", and there is no revision to roll back to")
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, phrase.UpdatePaused.With(what+", and there is no revision to roll back to"))
 	default:
-		p.editService(func(s *modelv1.Service) { startRollback(s, p.now, "update rolled back: "+what) })
+		p.editService(func(s *modelv1.Service) { startRollback(s, p.now, phrase.UpdateRolledBack.With(what)) })
 		p.judgeUpdate()
 	}
 }

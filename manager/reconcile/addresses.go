@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/invariant"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/allocate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -35,7 +36,7 @@ func (r *round) addresses(network id.ID) *networkAddresses {
 	a := &networkAddresses{shortage: fmt.Sprintf("network %s does not exist", network), retry: r.now.Add(store.AddressQuarantine)}
 	n := r.snap.Network(network)
 	if n != nil {
-		a.shortage = fmt.Sprintf("network %s has no free address", n.GetSpec().GetName())
+		a.shortage = phrase.NoFreeAddress(n.GetSpec().GetName())
 	}
 	var held []netip.Addr
 	for h := range r.snap.AddressHolders(network) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
@@ -66,12 +67,7 @@ func (sp *servicePlanner) placeOnOwnNode(plan orchestrate.SlotPlan, o *outcome) 
 func (sp *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID]string) *modelv1.Service {
 	text := ""
 	if nodes := sortedIDs(refusals); len(nodes) > 0 {
-		text = sp.nodes[nodes[0]].plan.Name
-		if len(nodes) > 1 {
-			text += " and other nodes get no new task: " + refusals[nodes[0]]
-		} else {
-			text += " gets no new task: " + refusals[nodes[0]]
-		}
+		text = phrase.NoNewTask(sp.nodes[nodes[0]].plan.Name, len(nodes), refusals[nodes[0]])
 	}
 	if svc.GetRefusal() == text || sp.snap.FeatureLevel() < featurelevel.Second {
 		return svc

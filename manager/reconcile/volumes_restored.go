@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/schedule"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -99,14 +100,14 @@ func (sp *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome)
 		case len(silent.expected) > 0:
 			return silent.await(v.Name, o)
 		case len(nodes) > 1, len(nodes) == 1 && !bytes.Equal(nodes[0].GetId(), found.GetNode()): // the other one can be an older copy
-			return fmt.Sprintf("volume %s has data on %s; choose the node with: ctl volume create --opt pin=true --node NODE %s", v.Name, strings.Join(names, " and "), v.Name)
+			return fmt.Sprintf("volume %s has data on %s; choose the node with: %s", v.Name, strings.Join(names, " and "), phrase.PinCommand(v.Name))
 		case found == nil && sp.mayHaveLostData(v.Name, silent):
 			sp.missesVolume = true
 			place := "on a host that joined after the backup; let that host join again"
 			if len(silent.lost) > 0 {
 				place = fmt.Sprintf("on a node that has been down since then: %s; start the node", joinNames(silent.lost))
 			}
-			return fmt.Sprintf("volume %s is unknown since the swarm was restored, and may be %s, or start empty with: ctl volume create --opt pin=true --node NODE %s", v.Name, place, v.Name)
+			return fmt.Sprintf("volume %s is unknown since the swarm was restored, and may be %s, or start empty with: %s", v.Name, place, phrase.PinCommand(v.Name))
 		}
 	}
 	return ""

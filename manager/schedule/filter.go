@@ -10,6 +10,7 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/phrase"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -33,7 +34,7 @@ var filters = []*filter{
 	{
 		cause:   Down,
 		refuses: func(s *nodeLoad, _ *Group) bool { return s.State == modelv1.NodeState_NODE_STATE_DOWN },
-		words:   fixed("is down", "are down"),
+		words:   fixed(phrase.NodeDown, "are down"),
 	},
 	{
 		cause:   Disconnected,

@@ -1,10 +1,10 @@
 package schedule
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -69,9 +69,9 @@ func (g *Group) pinReason(refused []*nodeLoad) string {
 			return "volume " + v.Name + " is being removed"
 		case v.Node.IsZero():
 		case node == nil:
-			parts = append(parts, fmt.Sprintf("volume %s is on node %s, which was removed from the swarm", v.Name, v.Node.Short()))
+			parts = append(parts, phrase.VolumeOn(v.Name, "node "+v.Node.Short())+", which was removed from the swarm")
 		default:
-			part := fmt.Sprintf("volume %s is on %s", v.Name, node.name())
+			part := phrase.VolumeOn(v.Name, node.name())
 			if why := strings.TrimPrefix(node.refusal.words(g, []*nodeLoad{node}), "1 "); why != "" {
 				part += ", which " + why
 			}

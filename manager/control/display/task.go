@@ -8,6 +8,7 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -44,12 +45,12 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 // pendingReason returns why a task has no node. If a node with its pinned volume is down, it adds for how
 // long: the state does not contain the duration, because it changes all the time.
 func pendingReason(snap *store.Snapshot, t *store.Task) string {
-	if !strings.HasSuffix(t.Reason, " is down") || t.Desired > taskstate.Running {
+	if !phrase.IsNodeDown(t.Reason) || t.Desired > taskstate.Running {
 		return t.Reason
 	}
 	for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
 		v := reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot)
-		if v == nil || !strings.Contains(t.Reason, "volume "+v.GetName()+" is on ") {
+		if v == nil || !phrase.HasVolumeOn(t.Reason, v.GetName()) {
 			continue
 		}
 		status := snap.Node(idOf(v.GetNode())).GetStatus()

@@ -3,9 +3,9 @@ package explain
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -26,9 +26,9 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	if text != "" {
 		// The text begins with the name of the first node, which can still have the task of an earlier revision.
-		refusals := e.nodeRefusals(svc, func(r reconcile.Refusal) bool { return !served[r.Node] || strings.HasPrefix(text, r.Name+" ") })
+		refusals := e.nodeRefusals(svc, func(r reconcile.Refusal) bool { return !served[r.Node] || phrase.IsNoNewTaskOn(text, r.Name) })
 		command, evidence := e.remedy(name, refusals), ""
-		if lacksAddress(text) && svc.GetCurrent() != svc.GetTarget() && holds(svc) {
+		if phrase.IsNoFreeAddress(text) && svc.GetCurrent() != svc.GetTarget() && holds(svc) {
 			command, evidence = withoutPreparation(svc)
 		}
 		e.add(rankFailing, name+": "+text, command, append(RefusalLines(refusals), evidence)...)

@@ -2,7 +2,6 @@ package explain
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -62,9 +61,6 @@ func (e *explainer) prepared(t *store.Task) reason {
 	}
 	return r
 }
-
-// lacksAddress reports whether the reason of a task without a node, or the refusal of a global service, is a full network.
-func lacksAddress(text string) bool { return strings.HasSuffix(text, " has no free address") }
 
 // holds reports whether the updates of a service prepare successors without starting them.
 func holds(svc *modelv1.Service) bool {

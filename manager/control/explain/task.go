@@ -9,6 +9,7 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -223,13 +224,13 @@ func (e *explainer) errorCommand(t *store.Task) string {
 	switch rejected := t.Observed == taskstate.Rejected; {
 	case rejected && strings.Contains(text, "/hosts.toml"): // plain HTTP, a private CA, or a fault in the file
 		return "vi /etc/containerd/certs.d/REGISTRY/hosts.toml"
-	case rejected && strings.Contains(text, ": registry ") && strings.Contains(text, " refuses "):
+	case rejected && phrase.IsRefusedPull(text):
 		return "ctl service update --with-registry-auth " + name
-	case rejected && strings.Contains(text, "image "):
+	case rejected && phrase.NamesImage(text):
 		return "ctl service update --image IMAGE " + name
 	case rejected:
 		return "ctl service inspect --pretty " + name
-	case strings.HasSuffix(text, "out of memory"):
+	case phrase.IsOutOfMemory(text):
 		return "ctl service update --limit-memory SIZE " + name
 	}
 	return "ctl service logs --tail 20 " + t.ID.Short()
@@ -237,7 +238,7 @@ func (e *explainer) errorCommand(t *store.Task) string {
 
 // loadHint returns the way to run an image that is in no registry if t was rejected for its image, and otherwise "".
 func loadHint(t *store.Task) string {
-	if text := t.Status().GetError(); t.Observed != taskstate.Rejected || !strings.Contains(text, ": registry ") || strings.Contains(text, " has it, but ") {
+	if text := t.Status().GetError(); t.Observed != taskstate.Rejected || !phrase.IsRegistryError(text) || phrase.IsUnusableImage(text) {
 		return ""
 	}
 	return "if the image is in no registry, ctl image load FILE gives it to the nodes"
@@ -276,7 +277,7 @@ func (e *explainer) startingStep(t *store.Task) reason {
 	}
 	check := "it has the health check of its image, if there is one"
 	if test := tpl.GetHealth().GetTest(); len(test) > 1 {
-		check = "its health check is: " + strings.Join(test[1:], " ")
+		check = phrase.HealthCommand.With(strings.Join(test[1:], " "))
 	}
 	return reason{rank: rankWaiting, text: fmt.Sprintf("it started on %s %s ago, but is not healthy yet", node, since), command: "ctl service logs --tail 20 " + t.ID.Short(), evidence: []string{check}}
 }
@@ -285,18 +286,14 @@ func shortServiceName(snap *store.Snapshot, t *store.Task) string {
 	return snap.Service(t.Service).GetSpec().GetName()
 }
 
-// pinCommand matches the command at the end of the reason of a task whose volume needs a node. The rest of a reason can
-// contain host names and constraints, which must not become a command.
-var pinCommand = regexp.MustCompile(`ctl volume create --opt pin=true --node NODE \w[\w.-]*$`)
-
 // pending explains a task without a node.
 func (e *explainer) pending(t *store.Task) reason {
 	service := shortServiceName(e.snap, t)
 	text := cmp.Or(display.Task(e.snap, t).GetTask().GetReason(), "the managers have not chosen a node yet")
-	if command := pinCommand.FindString(text); command != "" { // an operator must decide
+	if command := phrase.FindPinCommand(text); command != "" { // an operator must decide
 		return reason{rank: rankFailing, text: text, command: command}
 	}
-	if lacksAddress(text) && t.Held() && e.incumbent(t).HoldsReplica() {
+	if phrase.IsNoFreeAddress(text) && t.Held() && e.incumbent(t).HoldsReplica() {
 		command, evidence := withoutPreparation(e.snap.Service(t.Service))
 		return reason{rank: rankFailing, text: text, command: command, evidence: []string{evidence}}
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -120,6 +121,6 @@ func RefuseLevel(what string, needs, has uint32) error {
 
 // OutOfSequence returns the error for a change that is based on an old version.
 func OutOfSequence(thing string, have, from uint64) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "update out of sequence: %s is at version %d, the change is based on version %d", thing, have, from),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "%s: %s is at version %d, the change is based on version %d", phrase.OutOfSequence, thing, have, from),
 		"read it again and repeat the change")
 }

@@ -84,10 +84,13 @@ func ViolatedConstraint(team *modelv1.Team, n *modelv1.Node) string {
 	return g.ViolatedConstraint(new(schedule.NodeOf(n)))
 }
 
+// Unsatisfied begins the result of NodeFault for a node that violates a constraint of the team.
+const Unsatisfied = "does not satisfy"
+
 // NodeFault returns why a node gets no task of a team, such as "runs an older version", or "". team may be nil.
 func NodeFault(team *modelv1.Team, n *modelv1.Node) string {
 	if c := ViolatedConstraint(team, n); c != "" {
-		return "does not satisfy " + c
+		return Unsatisfied + " " + c
 	}
 	if team != nil && featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth {
 		return "runs an older version"

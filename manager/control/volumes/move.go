@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -231,7 +232,7 @@ func refuseMoving(snap *store.Snapshot, v *modelv1.Volume) error {
 
 func refuseRunning(snap *store.Snapshot, volume string, t *store.Task) error {
 	name := snap.Service(t.Service).GetSpec().GetName()
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by task %s of service %s", volume, t.ID.Short(), name),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s of service %s", phrase.VolumeInUse(volume, "task "+t.ID.Short()), name),
 		fmt.Sprintf("stop the service with: ctl service scale %s=0", name))
 }
 

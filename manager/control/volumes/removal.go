@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -106,7 +107,7 @@ func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) erro
 	if len(services) == 0 {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, display.ServiceNames(services), v.GetNodeName()),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a later task on node %s gets its data", phrase.VolumeInUse(name, display.ServiceNames(services)), v.GetNodeName()),
 		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
@@ -261,11 +262,11 @@ func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error
 	name := path.Base(ref)
 	for _, user := range services {
 		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, display.ServiceNames(services)),
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.VolumeInUse(name, display.ServiceNames(services))),
 				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
 		}
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, display.ServiceNames(services)),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", phrase.VolumeInUse(name, display.ServiceNames(services))),
 		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)
 }
 

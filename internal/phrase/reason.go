@@ -1,0 +1,46 @@
+package phrase
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Managers store these reasons, and later compare them as a whole.
+const (
+	// FailedMove marks a task that has failed on the next node of a move. The task uses no restart attempt.
+	FailedMove = "the move to this node has failed"
+	// ManagerLeft is the reason for the role of a former manager that leaves the swarm. Its node is still ready for a
+	// moment, but must not become the witness.
+	ManagerLeft = "removed from the managers because it has left the swarm"
+)
+
+// NodeDown follows a node in the reason of a pending task: "volume db is on dev02, which is down".
+const NodeDown = "is down"
+
+// IsNodeDown reports whether reason ends with [NodeDown].
+func IsNodeDown(reason string) bool { return strings.HasSuffix(reason, " "+NodeDown) }
+
+// VolumeOn returns the part of a reason that names the node of a pinned volume.
+func VolumeOn(volume, node string) string { return "volume " + volume + " is on " + node }
+
+// HasVolumeOn reports whether reason contains a result of [VolumeOn] for volume.
+func HasVolumeOn(reason, volume string) bool { return strings.Contains(reason, VolumeOn(volume, "")) }
+
+const noFreeAddress = " has no free address"
+
+// NoFreeAddress returns the reason of a task whose network is full.
+func NoFreeAddress(network string) string { return "network " + network + noFreeAddress }
+
+// IsNoFreeAddress reports whether the reason of a task, or the refusal of a global service, ends with [NoFreeAddress].
+func IsNoFreeAddress(reason string) bool { return strings.HasSuffix(reason, noFreeAddress) }
+
+// PinCommand returns the command that ends the reason of a task whose volume needs a node.
+func PinCommand(volume string) string {
+	return "ctl volume create --opt pin=true --node NODE " + volume
+}
+
+var pinCommand = regexp.MustCompile(regexp.QuoteMeta(PinCommand("")) + `\w[\w.-]*$`)
+
+// FindPinCommand returns the [PinCommand] at the end of reason, or "". The rest of a reason can contain host names and
+// constraints, which must not become a command.
+func FindPinCommand(reason string) string { return pinCommand.FindString(reason) }
