@@ -41,6 +41,7 @@ func TestPackagesImportOnlyTheFloorsBelowThem(t *testing.T) {
 func TestTheFloorsKeepClientManagerAndAgentApart(t *testing.T) {
 	for from, to := range map[string]string{
 		"manager/control": "agent/exec", "agent/session": "manager/audit", "cli/stack": "manager/control", "cli/swarm": "node", "internal/id": "ca",
+		"examples/client": "internal/id",
 	} {
 		if floorFault(from, to) == "" {
 			t.Errorf("%s may import %s", from, to)

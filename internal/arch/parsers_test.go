@@ -56,6 +56,7 @@ var unfuzzed = map[string]string{
 	"agent/network/router":               "reads sockets and its own index from the kernel",
 	"agent/volume":                       "reads its own files, which containers cannot reach",
 	"ca/issue/cfssltest":                 "used only by tests",
+	"examples/client":                    "passes the arguments and the context file of its user to the standard library",
 	"cli/issuer":                         "passes an admin's file to encoding/pem, and displays keys that the managers have checked",
 	"cli/login":                          "reads one string with encoding/json, and passes tokens to package claims",
 	"manager/login/logintest":            "used only by tests",
