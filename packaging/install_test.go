@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // installCall is the call of the program in a complete installation.
@@ -385,7 +387,7 @@ func TestTheScriptAvoidsADirectoryWithNoexec(t *testing.T) {
 		unshare := need(h.T, "unshare") + " --map-root-user --mount "
 		mount := need(h.T, "mount") + ` -t tmpfs -o noexec none "$TMPDIR"`
 		if r := h.sh(unshare + mount); r.code != 0 {
-			h.Skipf("this user cannot mount: %s", r.out)
+			testenv.Lacks(h, "the right to mount: %s", r.out)
 		}
 		h.wantCall(h.sh(unshare+`sh -c '`+mount+` && sh "a release/install.sh"'`), installCall)
 	})

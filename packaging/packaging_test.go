@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func must(t *testing.T, err error) {
@@ -37,13 +39,11 @@ func writeProgram(t *testing.T, path, script string) {
 	must(t, os.Remove(path+".text"))
 }
 
-// need returns the path of a program that "make packages" installs. Only root can run that, so the tests of others skip.
+// need returns the path of a program that "make packages" installs.
 func need(t *testing.T, program string) string {
 	t.Helper()
+	testenv.Need(t, testenv.Requirement(program))
 	path, err := exec.LookPath(program)
-	if err != nil && os.Geteuid() != 0 {
-		t.Skip(err)
-	}
 	must(t, err)
 	return path
 }

@@ -1,8 +1,9 @@
 package packaging
 
 import (
-	"os"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // twoDaemons starts a daemon, and another one in a PID namespace of its own, as on a host of "ctl lab". It runs the stop script,
@@ -22,9 +23,7 @@ done`
 
 func TestTheStopScriptEndsNoDaemonOfALab(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.Need(t, testenv.Root)
 	dir := t.TempDir()
 	write(t, dir+"/stop", StopScript)
 	if left := run(t, dir, "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", twoDaemons); left != "of-the-lab" {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -107,7 +108,7 @@ func TestSwapLimitIsSetInCgroup(t *testing.T) {
 	th := newTestHost(t)
 	v1, _ := filepath.Glob("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes")
 	if v2, _ := filepath.Glob("/sys/fs/cgroup/cgroup.controllers"); len(v1)+len(v2) == 0 {
-		t.Skip("the kernel cannot limit swap space")
+		testenv.Lacks(t, "a kernel that can limit swap space")
 	}
 	tmpl := shell("sleep 60")
 	tmpl.Limits = &modelv1.Limits{MemoryBytes: 64 << 20, SwapBytes: 16 << 20}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMakeCgroupOnlyForCgroupV2(t *testing.T) {
@@ -30,6 +32,7 @@ func TestMakeCgroupOnlyForCgroupV2(t *testing.T) {
 // have too.
 func TestJoinCgroupMovesTheProcess(t *testing.T) {
 	t.Parallel()
+	testenv.Need(t, testenv.Root)
 	for _, root := range []string{cgroupRoot, cgroupRoot + "/unified"} {
 		path := fmt.Sprintf("/skep-test-%d", os.Getpid())
 		dir, err := makeCgroup(root, path)
@@ -52,5 +55,5 @@ func TestJoinCgroupMovesTheProcess(t *testing.T) {
 		}
 		return
 	}
-	t.Skip("needs root and cgroup v2")
+	testenv.Lacks(t, "a mount of cgroup v2")
 }

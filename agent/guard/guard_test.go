@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/agent/guard/guardtest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // A host has the guards of one run directory.
@@ -34,9 +35,7 @@ type host struct {
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for namespaces")
-	}
+	testenv.Need(t, testenv.Root)
 	h := &host{t: t, dir: t.TempDir(), program: guardtest.Program(t)}
 	h.Manager = guardtest.New(t, h.dir, h.program)
 	return h

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestLinesHaveTheirTimeAndStream(t *testing.T) {
@@ -271,9 +273,7 @@ func (n *testNode) mountSmallDisk() {
 // mountTmpfs mounts a tmpfs of 64 KiB at dir.
 func (n *testNode) mountTmpfs(dir string) {
 	n.Helper()
-	if os.Geteuid() != 0 {
-		n.Skip("a mount needs root")
-	}
+	testenv.Need(n, testenv.Root)
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64k"); err != nil {
 		n.Fatal(err)
 	}

@@ -2,23 +2,16 @@ package userns
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/internal/idmap"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 var testIDs = idmap.Map{{Host: DefaultPool.First, Size: LowIDs}}
-
-func needRoot(t *testing.T) {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
 
 func openNamespace(t *testing.T, path string) int {
 	t.Helper()
@@ -31,7 +24,7 @@ func openNamespace(t *testing.T, path string) int {
 }
 
 func TestTheUserNamespaceOwnsTheNetwork(t *testing.T) {
-	needRoot(t)
+	testenv.Need(t, testenv.Root)
 	user, network := filepath.Join(t.TempDir(), "user", "a"), filepath.Join(t.TempDir(), "net")
 	for range 2 { // as after a crash between the two mounts
 		if err := Create(testIDs, user, network); err != nil {
@@ -57,7 +50,7 @@ func TestTheUserNamespaceOwnsTheNetwork(t *testing.T) {
 
 // TestTheCreatorOwnsTheNamespace: the kernel counts the inotify instances of a namespace for its owner.
 func TestTheCreatorOwnsTheNamespace(t *testing.T) {
-	needRoot(t)
+	testenv.Need(t, testenv.Root)
 	creator := testIDs.Root() + rangeSize - 1
 	err := withNamespaces(testIDs, creator, func(dir string) error {
 		owner, err := unix.IoctlGetUint32(openNamespace(t, filepath.Join(dir, "user")), unix.NS_GET_OWNER_UID)
@@ -72,7 +65,7 @@ func TestTheCreatorOwnsTheNamespace(t *testing.T) {
 }
 
 func TestTheProbeNamesAFileSystemWithoutMapping(t *testing.T) {
-	needRoot(t)
+	testenv.Need(t, testenv.Root)
 	if err := Probe(DefaultPool, t.TempDir()); err != nil {
 		t.Error(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -57,7 +58,7 @@ func (h *diskHost) do(words string) {
 		"create":   func() error { h.pin = exec.Pin{ID: h.create(id.New().Bytes()), Used: true}; return nil },
 		"recreate": func() error { h.create(nil); return nil },
 		"unpin":    func() error { h.pin = exec.Pin{ID: id.New()}; return nil },
-		"mount":    func() error { requireRoot(h.T); return unix.Mount(h.disk, h.data, "", unix.MS_BIND, "") },
+		"mount":    func() error { testenv.Need(h, testenv.Root); return unix.Mount(h.disk, h.data, "", unix.MS_BIND, "") },
 		"umount":   func() error { return unix.Unmount(h.data, 0) },
 		"start":    h.start,
 		"end":      func() error { return h.m.Unmount(h.Context(), h.task) },
@@ -147,7 +148,7 @@ func TestTheNodePutsNoFileIntoTheData(t *testing.T) {
 }
 
 func TestAPinnedVolumeInMemoryCanStartEmpty(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, v := New(t.TempDir()), exec.Volume{Name: "db", Pin: &exec.Pin{ID: id.New()}, Options: map[string]string{"type": "tmpfs", "device": "tmpfs"}}
 	for range 2 {
@@ -161,7 +162,7 @@ func TestAPinnedVolumeInMemoryCanStartEmpty(t *testing.T) {
 
 // TestAMoveDoesNotTakeAnEmptyDirectoryForTheData: the pin would leave the node that has the disk.
 func TestAMoveDoesNotTakeAnEmptyDirectoryForTheData(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))
@@ -173,7 +174,7 @@ func TestAMoveDoesNotTakeAnEmptyDirectoryForTheData(t *testing.T) {
 }
 
 func TestTheNewNodeOfAVolumeExpectsItsData(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))

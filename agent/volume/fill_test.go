@@ -15,15 +15,8 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
 )
-
-// requireRoot skips a test that sets owners or mounts file systems.
-func requireRoot(t *testing.T) {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -100,7 +93,7 @@ func withoutTimes(lines []string) []string {
 }
 
 func TestAnEmptyVolumeGetsTheContentOfTheImage(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, task, v, data := attached(t)
 	source := image(t)
@@ -116,7 +109,7 @@ func TestAnEmptyVolumeGetsTheContentOfTheImage(t *testing.T) {
 }
 
 func TestAVolumeWithContentGetsNothingFromTheImage(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, task, v, data := attached(t)
 	must(t, os.WriteFile(filepath.Join(data, "table"), []byte("rows"), 0o600))
@@ -130,7 +123,7 @@ func TestAVolumeWithContentGetsNothingFromTheImage(t *testing.T) {
 // TestAnInterruptedCopyIsCompletedOrRepeated interrupts a copy at each of its steps: it builds the
 // state that a crash leaves, and starts again.
 func TestAnInterruptedCopyIsCompletedOrRepeated(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	for name, interrupt := range map[string]func(data, source string) error{
 		"while copying": func(data, _ string) error {
@@ -159,7 +152,7 @@ func TestAnInterruptedCopyIsCompletedOrRepeated(t *testing.T) {
 }
 
 func TestACopyThatFillsTheDiskIsDeleted(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, task, v, data := attached(t)
 	source := image(t)
@@ -176,7 +169,7 @@ func TestACopyThatFillsTheDiskIsDeleted(t *testing.T) {
 
 // TestACopyFollowsNoLinkOutOfTheVolume plants links that a container with the same volume can create.
 func TestACopyFollowsNoLinkOutOfTheVolume(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	for _, planted := range []string{copyingDir, copiedDir} {
 		m, task, v, data := attached(t)

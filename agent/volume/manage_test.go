@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -39,7 +40,7 @@ func TestAVolumeThatAnOperatorHasPreparedIsNotUnused(t *testing.T) {
 // mountDisk mounts the disk of h at path, until the end of the test.
 func (h *diskHost) mountDisk(path string) {
 	h.Helper()
-	requireRoot(h.T)
+	testenv.Need(h, testenv.Root)
 	must(h.T, os.MkdirAll(path, 0o700))
 	must(h.T, unix.Mount(h.disk, path, "", unix.MS_BIND, ""))
 	dir, err := os.OpenFile(filepath.Dir(path), unix.O_PATH, 0) // a removal can rename it

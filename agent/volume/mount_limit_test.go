@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 var media = exec.Volume{Name: "media", Target: "/media", Options: map[string]string{"type": "nfs", "device": ":/media", "o": "addr=192.0.2.1,password=hidden"}}
@@ -60,7 +61,7 @@ func TestASilentFileServerRejectsTheTask(t *testing.T) {
 }
 
 func TestALateMountLeavesNothingMountedWithoutAUser(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	for name, patience := range map[string]time.Duration{"rejected": time.Hour, "stopped": time.Second} {
 		synctest.Test(t, func(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/issue"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -165,7 +166,7 @@ func (n *testNode) wantNothing(t *testing.T) {
 }
 
 func TestAVolumeMovesToAnotherNode(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))
@@ -198,7 +199,7 @@ func TestAVolumeMovesToAnotherNode(t *testing.T) {
 
 // TestAMoveContinuesAfterTheRestartOfADaemon restarts one after the copy, before the managers know of it.
 func TestAMoveContinuesAfterTheRestartOfADaemon(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	for name, restarted := range map[string]func(*testMove) *testNode{
@@ -219,7 +220,7 @@ func TestAMoveContinuesAfterTheRestartOfADaemon(t *testing.T) {
 }
 
 func TestNothingGetsAVolumeThatIsSent(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))
@@ -296,7 +297,7 @@ func (p *cutProxy) start(t *testing.T, port uint32) uint32 {
 
 // TestABrokenConnectionLeavesNothing also cuts the end of the archive, where TLS reports no error.
 func TestABrokenConnectionLeavesNothing(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s, p := newTestSwarm(t), &cutProxy{records: -1}
 	newMove := func() *testMove {
@@ -330,7 +331,7 @@ func TestABrokenConnectionLeavesNothing(t *testing.T) {
 }
 
 func TestAFullDiskLeavesNothing(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))
@@ -348,7 +349,7 @@ func TestAFullDiskLeavesNothing(t *testing.T) {
 
 // TestOnlyTheTwoNodesOfAMoveAreConnected has another node in the place of one of them.
 func TestOnlyTheTwoNodesOfAMoveAreConnected(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	stranger := newTestNode(t, newTestSwarm(t))
@@ -370,7 +371,7 @@ func TestOnlyTheTwoNodesOfAMoveAreConnected(t *testing.T) {
 }
 
 func TestAnInterruptedMoveLeavesNothing(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	m := newTestMove(t, newTestNode(t, s), newTestNode(t, s))
@@ -410,7 +411,7 @@ func TestAnInterruptedMoveLeavesNothing(t *testing.T) {
 }
 
 func TestANodeSendsAndReceivesOnlyTheNamedVolume(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	s := newTestSwarm(t)
 	for want, change := range map[string]func(m *testMove) error{

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // bindTo returns a volume that is a directory of the host, as a changed service describes it.
@@ -21,7 +22,7 @@ func bindTo(dir string) exec.Volume {
 
 // TestChangedOptionsNeverGiveATaskTheOldData corrects a wrong path, and then changes the right one.
 func TestChangedOptionsNeverGiveATaskTheOldData(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	host, m := t.TempDir(), New(t.TempDir())
 	one, two := filepath.Join(host, "one"), filepath.Join(host, "two")

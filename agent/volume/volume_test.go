@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/internal/volumespec"
 )
 
@@ -125,7 +126,7 @@ func TestMountOptions(t *testing.T) {
 // TestAFileSystemIsMountedWhileATaskUsesTheVolume also checks that the volume keeps the options with
 // which it was created.
 func TestAFileSystemIsMountedWhileATaskUsesTheVolume(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	host := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(host, "file"), nil, 0o600))
@@ -157,7 +158,7 @@ func TestAFileSystemIsMountedWhileATaskUsesTheVolume(t *testing.T) {
 // TestAFileSystemIsUnmountedWhenTheLastContainerEnds: the next task can start on another host before this one removes the
 // container, and most file systems can be mounted on one host only.
 func TestAFileSystemIsUnmountedWhenTheLastContainerEnds(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, first, second := New(t.TempDir()), id.New(), id.New()
 	v := exec.Volume{Name: "db", Options: map[string]string{"type": "tmpfs", "device": "none"}}
@@ -188,7 +189,7 @@ func TestAFileSystemIsUnmountedWhenTheLastContainerEnds(t *testing.T) {
 
 // TestAFileSystemInUseIsUnmountedAfterTheUse: the size of a volume can be measured while its container ends.
 func TestAFileSystemInUseIsUnmountedAfterTheUse(t *testing.T) {
-	requireRoot(t)
+	testenv.Need(t, testenv.Root)
 	t.Parallel()
 	m, task := New(t.TempDir()), id.New()
 	dir, err := m.Attach(t.Context(), task, exec.Volume{Name: "db", Options: map[string]string{"type": "tmpfs", "device": "none"}})

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // runCommand runs "ctl dns-server" with args and its log in w.
@@ -44,9 +45,7 @@ func TestTunnelNamesMissingFlags(t *testing.T) {
 }
 
 func TestDNSServerReadsItsNamesOnSIGHUP(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("a network namespace needs root")
-	}
+	testenv.Need(t, testenv.Root)
 	state := filepath.Join(t.TempDir(), "dns")
 	if err := os.WriteFile(state, []byte(`{"format":1}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // fakePrograms stand in for ssh, id and sudo. ssh records its arguments and runs its command on this machine, after a greeting.
@@ -110,9 +111,7 @@ func TestAScriptPassesEveryLoginShellUnchanged(t *testing.T) {
 		"a shell that refuses what tcsh does": {"sh", "-c", "case $0 in *!* | *'\n'*) exit 1 ;; esac; eval \"$0\""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath(argv[0]); err != nil {
-				t.Skip(err)
-			}
+			testenv.Need(t, testenv.Requirement(argv[0]))
 			script := "sh -c " + quote("printf %s "+quote(text))
 			if out, err := (&connection{argv: argv}).run(t.Context(), script, nil); out != text || err != nil {
 				t.Errorf("got %q, %v; want %q", out, err, text)

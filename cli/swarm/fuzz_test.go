@@ -46,7 +46,7 @@ func FuzzExternalCA(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.Contains(text, "cacert") || strings.Contains(text, "authkey") {
-			t.Skip("it names files")
+			return // it names files
 		}
 		at, err := parseExternal(text)
 		if err == nil && (ca.CheckExternalURL(at.GetUrl()) != nil || len(at.GetAuthKey()) > 0 || len(at.GetTrust()) > 0) {

@@ -8,14 +8,13 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestManualPagesPassLint checks that mandoc reads every page without warnings.
 func TestManualPagesPassLint(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("mandoc"); err != nil {
-		requireTool(t, "mandoc is not installed: make packages (as root on Debian) installs it")
-	}
+	testenv.Need(t, "mandoc")
 	dir := t.TempDir()
 	if r := clitest.Run(t, nil, "man", dir); r.Code != 0 {
 		t.Fatalf("ctl man: exit %d: %s", r.Code, r.Err)

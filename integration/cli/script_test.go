@@ -28,6 +28,7 @@ import (
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/integration/internal/freeport"
 	"github.com/skep-project/skep/integration/internal/rundir"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const (
@@ -78,9 +79,7 @@ func TestSimulatedSwarm(t *testing.T) {
 // must stop every daemon that they start; testscript kills the rest.
 func TestDaemon(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts daemons")
-	}
+	testenv.Slow(t)
 	theirs, images := cfsslPrograms(t), newRegistry(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/daemon",

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/cluster"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // The lab starts this program again as the first process of each host.
@@ -51,7 +52,7 @@ var hostFaults = []struct {
 func TestRefusalsHoldThroughFaults(t *testing.T) {
 	s := newLabSwarm(t)
 	for _, f := range hostFaults {
-		if f.long && testing.Short() {
+		if f.long && !testenv.IsLong() {
 			continue
 		}
 		began := time.Now()
@@ -84,7 +85,7 @@ func newLabSwarm(t *testing.T) *labSwarm {
 		}
 	})
 	s := &labSwarm{Fleet: f, t: t}
-	if !testing.Short() {
+	if testenv.IsLong() {
 		if err := errors.Join(s.copyLogs(), s.AwaitReady(t.Context(), recoveryTimeout)); err != nil {
 			t.Fatal(err)
 		}

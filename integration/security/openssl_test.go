@@ -13,18 +13,14 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestOpenSSL checks the compatibility with another TLS implementation. OpenSSL must
 // accept the managers' certificates, and managers must accept issued certificates. Each
 // side must refuse all others.
 func TestOpenSSL(t *testing.T) {
-	if _, err := exec.LookPath("openssl"); err != nil {
-		if os.Getuid() == 0 { // "make deps" installs openssl
-			t.Fatal(err)
-		}
-		t.Skip("openssl is not installed")
-	}
+	testenv.Need(t, "openssl")
 	s := sharedSwarm(t)
 	dir, m := t.TempDir(), s.managers[1]
 	keep := func(name, kind string, ders ...[]byte) string {

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/internal/durable/durabletest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -277,7 +278,7 @@ func TestWorkerMemoryHasNoManagerSecrets(t *testing.T) {
 	l := s.managerSecrets(t).search()
 	found, err := l.inMemory(s.managers[0].pid())
 	if os.IsPermission(err) {
-		t.Skip("this user may not read the memory of processes")
+		testenv.Lacks(t, "the right to read the memory of processes")
 	}
 	if err != nil || len(found) == 0 {
 		t.Fatalf("found %d secrets in a manager's memory, %v; want some, to prove that the search works", len(found), err)
@@ -323,9 +324,7 @@ func (s *search) inMemory(pid int) ([]string, error) {
 // TestCrashLeavesNoCoreDump crashes a daemon with GOTRACEBACK=crash, which normally writes a
 // core dump. There must be none.
 func TestCrashLeavesNoCoreDump(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts a daemon")
-	}
+	testenv.Slow(t)
 	dir, err := os.MkdirTemp("", "skep") // short, because a socket's path is limited to 108 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -349,7 +348,7 @@ func TestCrashLeavesNoCoreDump(t *testing.T) {
 		return status.CoreDump()
 	}
 	if !dumped(start("kill -ABRT $$")) {
-		t.Skip("this kernel writes no core dumps here")
+		testenv.Lacks(t, "a kernel that writes core dumps")
 	}
 	daemon := start(fmt.Sprintf("exec ctl daemon --state-dir %[1]s/s --run-dir %[1]s/r --hostname crash --containerd %[1]s/none.sock", dir))
 	err = until("the daemon", func() error { _, err := os.Stat(filepath.Join(dir, "r", "ctl.sock")); return err })

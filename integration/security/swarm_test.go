@@ -27,6 +27,7 @@ import (
 	ctl "github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -90,9 +91,7 @@ var startOnce = sync.OnceValue(func() error { return theSwarm.start() })
 // sharedSwarm returns the shared swarm.
 func sharedSwarm(t *testing.T) *swarm {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts daemons")
-	}
+	testenv.Slow(t)
 	if err := startOnce(); err != nil {
 		t.Fatalf("start the swarm: %v", err)
 	}

@@ -1,18 +1,42 @@
 package sim
 
 import (
+	"crypto/rand"
+	"encoding/binary"
+	mathrand "math/rand/v2"
+	"sync"
 	"testing"
-	"testing/cryptotest"
 	"testing/synctest"
 )
 
 // networkSeeds is the number of simulations of networks.
 const networkSeeds = 70
 
+// seedIDs makes new ids depend on the seed until the test ends. The test must not be parallel. cryptotest.SetGlobalRandom
+// does the same, but not with the frozen cryptographic module, with which make builds the tests.
+func seedIDs(t *testing.T, seed uint64) {
+	var key [32]byte
+	binary.LittleEndian.PutUint64(key[:], seed)
+	former := rand.Reader
+	rand.Reader = &lockedReader{source: mathrand.NewChaCha8(key)}
+	t.Cleanup(func() { rand.Reader = former })
+}
+
+type lockedReader struct {
+	mu     sync.Mutex // guards source
+	source *mathrand.ChaCha8
+}
+
+func (r *lockedReader) Read(p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.source.Read(p)
+}
+
 func TestNoSubnetAddressOrPortIsGivenTwice(t *testing.T) {
 	reached := map[Situation]int{}
 	run := func(seed uint64) {
-		cryptotest.SetGlobalRandom(t, seed) // for the ids
+		seedIDs(t, seed)
 		synctest.Test(t, func(t *testing.T) {
 			w := NewNetworks(seed)
 			if err := w.Run(t.Context()); err != nil {

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const (
@@ -97,12 +99,9 @@ func TestADamagedRuntimeLeavesNothing(t *testing.T) {
 }
 
 func TestUnpackRefusesNoexec(t *testing.T) {
+	testenv.Need(t, testenv.Root)
 	noexec, other, program := t.TempDir(), t.TempDir(), oneFile(t, firstID, nil)
-	if err := unix.Mount("tmpfs", noexec, "tmpfs", unix.MS_NOEXEC, ""); errors.Is(err, unix.EPERM) {
-		t.Skip("mounting needs root")
-	} else {
-		must(t, err)
-	}
+	must(t, unix.Mount("tmpfs", noexec, "tmpfs", unix.MS_NOEXEC, ""))
 	defer func() { must(t, unix.Unmount(noexec, unix.MNT_DETACH)) }()
 	if _, err := Unpack(program, []string{noexec}); err == nil || !strings.Contains(err.Error(), noexec+" is mounted with noexec") {
 		t.Errorf("got the error %v, want one that names the mount", err)

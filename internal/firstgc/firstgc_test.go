@@ -6,6 +6,8 @@ import (
 	"runtime/metrics"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func percent() uint64 {
@@ -16,7 +18,7 @@ func percent() uint64 {
 
 func TestTheDefaultAppliesAfterTheFirstCollection(t *testing.T) {
 	if os.Getenv("GOGC") != "" {
-		t.Skip("GOGC is set")
+		testenv.Lacks(t, "an environment without GOGC")
 	}
 	runtime.GC()
 	for began := time.Now(); percent() != 100; runtime.Gosched() { // the cleanup has its own goroutine

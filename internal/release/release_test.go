@@ -11,13 +11,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func keygen(t testing.TB, args ...string) {
 	t.Helper()
-	if _, err := exec.LookPath("ssh-keygen"); err != nil {
-		t.Skip("it needs the package openssh-client")
-	}
+	testenv.Need(t, "ssh-keygen")
 	if out, err := exec.Command("ssh-keygen", args...).CombinedOutput(); err != nil {
 		t.Fatalf("ssh-keygen %v: %v: %s", args, err, out)
 	}

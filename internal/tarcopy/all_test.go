@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestACopyOfEverythingIsEqual(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root to set owners")
-	}
+	testenv.Need(t, testenv.Root)
 	from, to := makeTree(t, map[string]string{"data/table": "rows", "data/sub/x": "x", "data/empty/": "", "data/link": "-> table"}), t.TempDir()
 	at, table := time.Unix(1e9, 123456789), filepath.Join(from, "data/table")
 	err := errors.Join(

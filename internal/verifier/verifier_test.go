@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+	"github.com/skep-project/skep/internal/testenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -31,9 +32,7 @@ func useProgram(t *testing.T) string {
 	t.Helper()
 	path, err := filepath.Abs("../../bin/" + Program)
 	must(t, err)
-	if _, err := os.Stat(path); err != nil && os.Getenv("SKEP_NEED_CONTAINERD") == "" {
-		t.Skip("run make runtime")
-	}
+	testenv.Need(t, testenv.Requirement(path)) // of "make runtime"
 	t.Setenv("PATH", filepath.Dir(path))
 	return path
 }
@@ -44,13 +43,6 @@ func useScript(t *testing.T, script string) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, Program), []byte("#!/bin/sh\n"+script), 0o700))
 	t.Setenv("PATH", dir)
-}
-
-func needRoot(t *testing.T) {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
 }
 
 func TestOnlyTheApprovalOfTheVeryImageByTheIdentityCounts(t *testing.T) {
@@ -104,7 +96,7 @@ func TestAFailureOfTheProgramVerifiesNothing(t *testing.T) {
 }
 
 func TestTheProgramHasNoNetworkAndSeesNoOtherProcess(t *testing.T) {
-	needRoot(t)
+	testenv.Need(t, testenv.Root)
 	useScript(t, `echo "$$ $(/bin/readlink /proc/self/ns/net)" >&2; exit 1`)
 	own, err := os.Readlink("/proc/self/ns/net")
 	must(t, err)
@@ -114,7 +106,7 @@ func TestTheProgramHasNoNetworkAndSeesNoOtherProcess(t *testing.T) {
 }
 
 func TestTheProgramReadsItsInputWithoutPrivilegesAndFiles(t *testing.T) {
-	needRoot(t)
+	testenv.Need(t, testenv.Root)
 	cmd := exec.CommandContext(t.Context(), useProgram(t))
 	input, err := cmd.StdinPipe()
 	must(t, errors.Join(err, cmd.Start()))

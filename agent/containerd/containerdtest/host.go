@@ -27,32 +27,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/containerd/supervisor"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
-// requireEnv is the variable that turns a skip because of missing binaries into a failure.
-const requireEnv = "SKEP_NEED_CONTAINERD"
-
-// Binaries returns the directory of containerd, its shim and runc. It skips the test if
-// the test does not run as root or finds no binaries. If SKEP_NEED_CONTAINERD is 1, the
-// test fails instead.
+// Binaries returns the directory of containerd, its shim and runc. The test needs them, and root.
 func Binaries(t testing.TB) string {
 	t.Helper()
-	refuse := t.Skipf
-	if os.Getenv(requireEnv) == "1" {
-		refuse = t.Fatalf
-	}
-	if os.Geteuid() != 0 {
-		refuse("a real containerd needs root (%s=%q)", requireEnv, os.Getenv(requireEnv))
-	}
+	testenv.Need(t, testenv.Root)
 	dir, err := binDir()
 	if err != nil {
-		refuse("%v (%s=%q)", err, requireEnv, os.Getenv(requireEnv))
+		testenv.Lacks(t, "the container runtime: %v", err)
 	}
 	return dir
 }
 
 // binDir returns the directory in SKEP_CONTAINERD_BIN, with which other versions can be
-// tested. By default it returns bin of this module, into which "make deps" installs the
+// tested. By default it returns bin of this module, into which "make runtime" installs the
 // binaries.
 func binDir() (string, error) {
 	if dir := os.Getenv("SKEP_CONTAINERD_BIN"); dir != "" {
@@ -69,7 +59,7 @@ func binDir() (string, error) {
 		bin := filepath.Join(dir, "bin")
 		for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
 			if _, err := os.Stat(filepath.Join(bin, name)); err != nil {
-				return "", fmt.Errorf("%w: run \"make deps\"", err)
+				return "", fmt.Errorf("%w: run \"make runtime\"", err)
 			}
 		}
 		return bin, nil

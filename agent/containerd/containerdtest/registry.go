@@ -21,6 +21,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // busybox is the path of the program in Debian's package busybox-static.
@@ -75,12 +77,10 @@ func Push(t testing.TB, server *httptest.Server, repository string, img v1.Image
 // configuration; it may be nil.
 func Busybox(t testing.TB, config func(*v1.Config)) v1.Image {
 	t.Helper()
+	testenv.Need(t, busybox) // of the package busybox-static
 	program, err := os.ReadFile(busybox)
 	if err != nil {
-		if os.Getenv(requireEnv) == "1" {
-			t.Fatalf("%v: install busybox-static", err)
-		}
-		t.Skipf("%v: install busybox-static", err)
+		t.Fatal(err)
 	}
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		data, err := rootfs(program)

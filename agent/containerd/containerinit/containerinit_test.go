@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // asInit returns this program as the init process of argv.
@@ -99,9 +101,7 @@ func TestInitForwardsSignals(t *testing.T) {
 
 func TestInitRemovesEndedOrphans(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root for a PID namespace")
-	}
+	testenv.Need(t, testenv.Root)
 	// The inner shell loses its parent, and then ends.
 	cmd := asInit(t, "sh", "-c", `(sh -c 'read x; echo orphan' <&3 &) 3<&0; echo ready; while :; do sleep 0.01; done`)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}

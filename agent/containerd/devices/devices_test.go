@@ -14,6 +14,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/internal/testenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -25,6 +26,7 @@ const gpus = `{"cdiVersion": "0.6.0", "kind": "vendor.example/gpu", "containerEd
 // hostDevices creates device files and returns their directory.
 func hostDevices(t *testing.T) string {
 	t.Helper()
+	testenv.Need(t, testenv.Root)
 	dir := t.TempDir()
 	for i, name := range []string{"modem0", "modem1", "disk", "snd/card", "snd/by-id/usb", "pts/0"} {
 		p := filepath.Join(dir, name)
@@ -32,7 +34,7 @@ func hostDevices(t *testing.T) string {
 			t.Fatal(err)
 		}
 		if err := unix.Mknod(p, unix.S_IFCHR|0o640, int(unix.Mkdev(240, uint32(i)))); err != nil {
-			t.Skipf("create a device file, which needs root: %v", err)
+			t.Fatal(err)
 		}
 	}
 	for name, target := range map[string]string{

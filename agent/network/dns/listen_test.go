@@ -17,6 +17,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // freePort returns an address with a port that is free for UDP and TCP.
@@ -81,9 +83,7 @@ func TestNextServerTakesOverWithoutLosingQueries(t *testing.T) {
 // skips the test without root.
 func newNamespace(t *testing.T) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("a network namespace needs root")
-	}
+	testenv.Need(t, testenv.Root)
 	runtime.LockOSThread()
 	own, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {

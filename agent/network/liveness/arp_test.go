@@ -10,21 +10,20 @@ import (
 
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/overlay"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestTheSocketOpensInAUserNamespace runs itself as the root of one, like a daemon in an unprivileged LXC container.
 func TestTheSocketOpensInAUserNamespace(t *testing.T) {
 	const inside = "SKEP_TEST_IN_USER_NAMESPACE"
 	if os.Getenv(inside) == "" {
-		if os.Geteuid() != 0 {
-			t.Skip("many hosts restrict the user namespaces of other users than root")
-		}
+		testenv.Need(t, testenv.Root) // many hosts restrict the user namespaces of other users
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 		root := []syscall.SysProcIDMap{{Size: 1}}
 		cmd.Env = append(os.Environ(), inside+"=1")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, UidMappings: root, GidMappings: root}
 		if out, err := cmd.CombinedOutput(); cmd.Process == nil {
-			t.Skipf("no user namespace: %v", err)
+			testenv.Lacks(t, "a user namespace: %v", err)
 		} else if err != nil {
 			t.Errorf("%v:\n%s", err, out)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // Outside is the address of a machine that belongs to no swarm, and the gateway of all hosts.
@@ -31,12 +32,7 @@ type LAN struct {
 // NeedKernel skips a test without root or without the program nft.
 func NeedKernel(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
-	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Need(t, testenv.Root, "nft")
 }
 
 // NewLAN returns a LAN without hosts, or skips the test as NeedKernel does.

@@ -92,9 +92,7 @@ func TestARepairFollowsEachReloadUntilItSucceeds(t *testing.T) {
 // TestChangeOfAPortIsOneSmallTransaction checks that no client finds the old backends over one family
 // and the new ones over the other, and that nft does not have to load the whole table.
 func TestChangeOfAPortIsOneSmallTransaction(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
+	networktest.NeedKernel(t)
 	s := networktest.NewSwarm("10.99.0.11", "10.99.0.12")
 	web := s.Network("web", "10.0.1.0/24")
 	api := s.Service("api", web, "")

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -19,9 +18,7 @@ import (
 // TestUnansweredConnectionsAreDeletedInBothFamilies sends packets to two containers that do not answer.
 // Only the host of the first one is silent.
 func TestUnansweredConnectionsAreDeletedInBothFamilies(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
-	}
+	networktest.NeedKernel(t)
 	k := networktest.NewNamespace(t)
 	silent, other := netip.MustParseAddr("10.0.1.12"), netip.MustParseAddr("10.0.1.13")
 	all := map[netip.Addr]none{silent: {}, containerip.ToIPv6(silent): {}, other: {}, containerip.ToIPv6(other): {}}

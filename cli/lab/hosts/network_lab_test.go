@@ -4,17 +4,16 @@ package hosts
 
 import (
 	"net/netip"
-	"os"
 	"sync"
 	"testing"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestLabsThatStartTogetherHaveTheirOwnNetworks(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("creating bridges needs root")
-	}
+	testenv.Need(t, testenv.Root)
 	networks := make([]network, 12)
 	var starting sync.WaitGroup
 	for i := range networks {

@@ -15,7 +15,7 @@ func FuzzVariables(f *testing.F) {
 	discardLogs()
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.Contains(text, "\ufeff") || strings.Contains(text, "$") && len(text) > 200 { // a mark only begins a file, and the whole has no limit
-			t.Skip()
+			return
 		}
 		got := map[string]string{}
 		err := new(budget).parseVariables(".env", []byte(text), got, noVariables)

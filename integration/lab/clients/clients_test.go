@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -21,9 +22,7 @@ func TestMain(m *testing.M) {
 // newHosts creates the hosts m1 and w1, which belong to no swarm. m1 has the packages, and the files of testdata in /tmp/testdata.
 func newHosts(t *testing.T, packages ...string) *fixture.Stage {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes some minutes; make lab-long runs it")
-	}
+	testenv.Long(t)
 	s := fixture.NewHosts(t, "m1", "w1")
 	if len(packages) > 0 {
 		install(s, "m1", packages...)

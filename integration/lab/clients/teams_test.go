@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const teamsGuide = "../../../docs/how-to/teams.md"
@@ -20,9 +21,7 @@ const teamsGuide = "../../../docs/how-to/teams.md"
 // TestTwoTeamsDeployAsTheirGuideSays runs the commands of the guide with alpine in place of Traefik's image. Traefik's provider
 // then finds the routes, and the container calls their servers.
 func TestTwoTeamsDeployAsTheirGuideSays(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs Traefik; make lab-long runs it")
-	}
+	testenv.Long(t)
 	docker, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker"))
 	if err != nil {
 		t.Fatalf("%v; run make lab-long", err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestHostsAreUsedKilledPausedAndAdded(t *testing.T) {
@@ -112,9 +113,7 @@ func TestAFailedStartLeavesNothing(t *testing.T) {
 
 // TestTheTutorial runs the commands of the page as they are.
 func TestTheTutorial(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make lab-long runs it")
-	}
+	testenv.Long(t)
 	m := newMachine(t)
 	before := m.state()
 	for _, heading := range []string{"## Start a swarm", "## Run a web server", "## Cut the power", "## Add a host", "## Remove the lab"} {

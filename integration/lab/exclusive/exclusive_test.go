@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -31,7 +32,7 @@ const margin = 2 * time.Second
 
 // newLease returns the lease of the swarm and the flags for it: the defaults, or in CI a shorter one.
 func newLease() (l lease, flags string) {
-	if testing.Short() {
+	if !testenv.IsLong() {
 		return lease{4 * time.Second, time.Second}, "--dispatcher-heartbeat 250ms --lease 4s --exclusive-grace 1s"
 	}
 	return lease{clusterspec.DefaultLease, clusterspec.DefaultExclusiveGrace}, ""
@@ -93,7 +94,7 @@ func (s *swarm) recovered() {
 func TestExclusiveServices(t *testing.T) {
 	s := newSwarm(t)
 	var pushing errgroup.Group // the first time, this takes as long as a test
-	if !testing.Short() {
+	if testenv.IsLong() {
 		pushing.Go(func() error { return s.Lab.PushImages(s.Ctx, "postgres") })
 		t.Cleanup(func() { _ = pushing.Wait() })
 	}
@@ -119,7 +120,7 @@ func TestExclusiveServices(t *testing.T) {
 			database(s)
 		}, true},
 	} {
-		if tt.long && testing.Short() {
+		if tt.long && !testenv.IsLong() {
 			continue
 		}
 		ok := t.Run(tt.name, func(t *testing.T) {

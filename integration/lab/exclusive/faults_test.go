@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/exclusive"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -185,7 +185,7 @@ func daemonsRestart(s *swarm) {
 			s.Errorf("%v has replaced %v, want that one to run on", c, former[i])
 		}
 	}
-	if !testing.Short() { // until then, a container of a lost host has no successor
+	if testenv.IsLong() { // until then, a container of a lost host has no successor
 		s.watch(stopped + exclusive.RestartLeaseOf(&modelv1.ClusterSpec{}).Kill + margin + time.Second)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/guide"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -154,9 +155,7 @@ func TestTheGuide(t *testing.T) {
 
 func newLongSwarm(t *testing.T, role string) swarm {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("it waits for renewals")
-	}
+	testenv.Long(t)
 	return newSwarm(t, role)
 }
 

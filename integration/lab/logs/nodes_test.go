@@ -4,9 +4,9 @@ package logs
 
 import (
 	"errors"
-	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // severalNodes reads the output of a task on each node through both managers, while the worker loses power.
@@ -27,7 +27,7 @@ func severalNodes(s *fixture.Stage) {
 	s.MustExit("m1", `ctl service logs -n 1 each`, 4, "@m1 ", "@m2 ", "the output of tasks on node w1 is missing: node w1 ")
 	s.Must("m2", `grep -c '@m1 ' /tmp/each >/tmp/before`)
 	s.Until("m2", `test $(grep -c '@m1 ' /tmp/each) -gt $(($(cat /tmp/before) + 5)) && echo more`, "more")
-	if testing.Short() {
+	if !testenv.IsLong() {
 		return
 	}
 	if err := errors.Join(s.Hosts["w1"].Boot(s.Ctx), s.Hosts["w1"].StartDaemon(s.Ctx)); err != nil {

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // found installs the one file on the host a, and creates a swarm.
@@ -26,7 +28,7 @@ func TestOneCommandAddsAnEmptyHost(t *testing.T) {
 }
 
 func TestAnAddThatFailsOrIsInterruptedLeavesNothing(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	s := newStage(t, "b", "a", "b", "c")
 	s.found()
 	const add = "ctl machine add --manager root@b"
@@ -116,7 +118,7 @@ func TestAnAddThatFailsOrIsInterruptedLeavesNothing(t *testing.T) {
 }
 
 func TestAnEmptyHostGetsAPackageThatHasNoRelease(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	s := newStage(t, "", "a", "b")
 	s.found()
 	add := "ctl machine add --unsigned --program " + s.give("a", s.pack("deb", os.Getenv("SKEP_BIN"))) + " root@b"

@@ -193,9 +193,3 @@ func (s stage) wantNothingLeft() {
 		s.Errorf("got the nodes %q, want only a", got)
 	}
 }
-
-func skipIfShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes minutes; make lab-long runs it")
-	}
-}

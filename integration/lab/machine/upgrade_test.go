@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const nextVersion = "v99.0.0"
@@ -55,7 +57,7 @@ func (s stage) wantVersions(want string) {
 }
 
 func TestASwarmIsUpgradedFromADeskWithoutAFailedRequest(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	s := newStage(t, "m3", "desk", "m1", "m2", "m3", "w", "x")
 	upgrade := "ctl machine upgrade --key " + files + "/key.pub --to " + s.give("desk", s.nextRelease())
 	s.Must("desk", "cp "+s.give("desk", s.dir+"/ctl")+" /usr/local/bin/")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestNetworks(t *testing.T) {
@@ -33,7 +34,7 @@ func TestNetworks(t *testing.T) {
 		{name: "without encryption, a removed node is cut off within a second", run: removeSeparated},
 		{name: "the removal of the last network leaves nothing", run: remove},
 	} {
-		if story.long && testing.Short() {
+		if story.long && !testenv.IsLong() {
 			continue
 		}
 		if !t.Run(story.name, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // scaleLimit limits each test with many tasks.
@@ -23,9 +24,7 @@ var cheapServer = strings.Replace(server, "--health-start-interval 100ms", "--he
 // newLongSwarm returns a swarm for a test that takes some minutes.
 func newLongSwarm(t *testing.T) *swarm {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes some minutes; make lab-long runs it")
-	}
+	testenv.Long(t)
 	s := newSwarm(t)
 	ctx, stop := context.WithTimeout(t.Context(), scaleLimit)
 	t.Cleanup(stop)

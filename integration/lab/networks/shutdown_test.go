@@ -6,14 +6,14 @@ import (
 	"net"
 	"os"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestAHostShutsDownWithoutALoss shuts a host down while clients connect. Connections that are opened while
 // its containers stop must not pass through it, because they would end with the host.
 func TestAHostShutsDownWithoutALoss(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make lab-long runs it")
-	}
+	testenv.Long(t)
 	s := newSwarm(t)
 	// This server ignores its stop signal, so the shutdown takes as long as the grace period.
 	s.Must("m1", create+`slow --network shop --publish 8083:8080 --replicas 2 --replicas-max-per-node 1 --constraint node.role==worker `+

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // update replaces all tasks of a service with a published port while clients connect.
@@ -15,9 +16,7 @@ func update(s *swarm) { s.updateWeb(s.startClients()) }
 
 // TestManyUpdatesLoseNoConnection finds losses that are rare.
 func TestManyUpdatesLoseNoConnection(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes some minutes; make lab-long runs it")
-	}
+	testenv.Long(t)
 	s := newSwarm(t)
 	ctx, stop := context.WithTimeout(t.Context(), 15*time.Minute) // an update takes 15 to 30 s
 	t.Cleanup(stop)

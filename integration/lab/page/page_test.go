@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/cluster"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -45,7 +46,7 @@ func (tb *tab) cut(m *cluster.Member, pattern string) {
 	head, _ := tb.await("head", pattern)
 	took := head.at.Sub(began).Round(10 * time.Millisecond)
 	tb.Logf("%v after the power cut of %s: %s", took, m.Name(), text(head.html))
-	if took > promise && !testing.Short() {
+	if took > promise && testenv.IsLong() {
 		tb.Errorf("the page has reported the power cut of %s after %v, want at most %v", m.Name(), took, promise)
 	}
 }
@@ -112,7 +113,7 @@ func (d *desk) submitTwice(path, typed string) {
 }
 
 func TestThePageChangesServicesAndNodes(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	tb := openPage(t)
 	tb.submitTwice("/services/shop_web/restart", "")
 	tb.until("/events", "finished its update")
@@ -137,14 +138,8 @@ func TestThePageChangesServicesAndNodes(t *testing.T) {
 	tb.calm()
 }
 
-func skipIfShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("make lab-long runs it")
-	}
-}
-
 func TestPowerCutsCauseNoFalseAlarm(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	tb := openPage(t)
 	for range rounds {
 		tb.must(tb.cutSource().Start(t.Context()))
@@ -153,7 +148,7 @@ func TestPowerCutsCauseNoFalseAlarm(t *testing.T) {
 }
 
 func TestChangesOfTheLeaderCauseNoFalseAlarm(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	tb := openPage(t)
 	for round := range rounds {
 		leader, err := tb.fleet.Leader(t.Context())
@@ -173,7 +168,7 @@ func TestChangesOfTheLeaderCauseNoFalseAlarm(t *testing.T) {
 
 // TestThePageOpensThroughSSH runs "ctl ui" in an ssh session on a manager, and then the ssh command that it prints.
 func TestThePageOpensThroughSSH(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	const sshd = "/usr/sbin/sshd"
 	if _, err := os.Stat(sshd); err != nil {
 		t.Skip("it needs the package openssh-server")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -92,7 +93,7 @@ func TestPrograms(t *testing.T) {
 
 // times returns how often a test repeats a failure or a change.
 func times(long int) int {
-	if testing.Short() {
+	if !testenv.IsLong() {
 		return 1
 	}
 	return long

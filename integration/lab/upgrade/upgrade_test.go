@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestARunningSwarmIsUpgradedHostByHost upgrades a swarm of each released version, at the same time, because
@@ -21,7 +22,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
 		t.Run(r.commit[:8], func(t *testing.T) {
-			if testing.Short() && r.isSlowToBuild() {
+			if !testenv.IsLong() && r.isSlowToBuild() {
 				t.Skip("make lab-long runs it")
 			}
 			t.Parallel()
@@ -34,7 +35,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 // the time of the upgrades.
 func TestTheReleasedProgramsBuild(t *testing.T) {
 	for _, r := range releases {
-		if !testing.Short() || !r.isSlowToBuild() {
+		if testenv.IsLong() || !r.isSlowToBuild() {
 			r.ctl(t)
 		}
 	}
