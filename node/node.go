@@ -172,6 +172,9 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 		g.Go(func() error { n.serveDocker(ctx, d); return nil })
 	}
 	if containerd != nil {
+		if err := containerd.StopOutdated(ctx); err != nil {
+			n.cfg.Log.WarnContext(ctx, "replacing the containerd of a former version failed, will retry at the next start", slog.Any("err", err))
+		}
 		g.Go(func() error { return superviseContainerd(ctx, containerd) })
 	}
 	g.Go(func() error {

@@ -38,6 +38,13 @@ func open(pid int, child *exec.Cmd) (*Process, error) {
 // Adopted reports whether an earlier daemon started the process.
 func (p *Process) Adopted() bool { return p.child == nil }
 
+// Runs reports whether the process was started from the file program. A file that has replaced it at the same path is
+// another one.
+func (p *Process) Runs(program os.FileInfo) bool {
+	file, err := os.Stat(procFile(p.PID, "exe"))
+	return err == nil && os.SameFile(file, program)
+}
+
 // Release frees the resources of p. The process continues to run.
 func (p *Process) Release() { _ = unix.Close(p.fd) }
 

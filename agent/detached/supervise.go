@@ -52,8 +52,7 @@ func (s *Supervisor) adopt(ctx context.Context) (p *Process, others []*Process, 
 		return nil, nil, err
 	}
 	for _, r := range running {
-		file, err := os.Stat(procFile(r.PID, "exe"))
-		if p == nil && err == nil && os.SameFile(file, program) && slices.Equal(commandLine(r.PID), s.commandLine()) {
+		if p == nil && r.Runs(program) && slices.Equal(commandLine(r.PID), s.commandLine()) {
 			p = r
 		} else {
 			others = append(others, r)

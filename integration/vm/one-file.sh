@@ -12,7 +12,7 @@ must 'the static runc applies seccomp and AppArmor' "p=/proc/\$($container); gre
 was=$(vm "$container; $daemon"); T=120 must 'a second installation restarts nothing' "/root/ctl install && [ \"\$($container; $daemon)\" = '$was' ]"
 vm "head -c -1 /root/ctl >/root/later && if [ \$(tail -c 1 /root/ctl) = 0 ]; then printf 1; else printf 0; fi >>/root/later && chmod +x /root/later" # another id of the runtime
 was=$(vm "$container") before=$(vm "$daemon")
-T=180 must 'an upgrade restarts only the daemon' "/root/later install && [ \$($container) = $was ] && [ \$($daemon) != $before ]"
+T=180 must 'an upgrade restarts the daemon, but no container' "/root/later install && [ \$($container) = $was ] && [ \$($daemon) != $before ]"
 ./machine.sh reboot "$n" >/dev/null || exit 99
 until_vm 'after a reboot the container runs, and the former runtime is gone' "$container && [ \$(ls /var/lib/skep/runtime | wc -l) = 1 ]" 150
 T=120 must 'purging leaves nothing' 'ctl swarm leave --force && ctl uninstall --purge && ! pgrep "containerd|sleep|^ctl$" &&

@@ -11,7 +11,6 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 
-	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/detached"
 )
 
@@ -80,23 +79,16 @@ func (s *Supervisor) ping(ctx context.Context, timeout time.Duration) error {
 // process has ended. Call it when the node leaves the cluster, after Run has returned and
 // all containers are removed. Stop does not end containers.
 func (s *Supervisor) Stop(ctx context.Context) error {
-	pid := containerd.Listener(s.Address())
-	if pid == 0 {
-		pid = s.readPIDFile()
-	}
-	if pid == 0 {
-		return nil
-	}
-	p, err := detached.Open(pid)
-	if errors.Is(err, syscall.ESRCH) {
-		return nil
-	}
+	p, err := s.find()
 	if err != nil {
 		return fmt.Errorf("stop private containerd: %w", err)
 	}
+	if p == nil {
+		return nil
+	}
 	defer p.Release()
 	if err := p.Terminate(ctx); err != nil {
-		return fmt.Errorf("stop private containerd (process %d): %w", pid, err)
+		return fmt.Errorf("stop private containerd (process %d): %w", p.PID, err)
 	}
 	if err := os.Remove(s.pidFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("stop private containerd: %w", err)

@@ -5,8 +5,8 @@
 // runs the containers.
 //
 // Invariants: one daemon at a time supervises a state directory. A containerd that
-// answers is never started twice. Only Stop ends containerd, so it outlives the daemon,
-// and the containers outlive both.
+// answers is never started twice. Only Stop and StopOutdated end such a containerd, so it
+// outlives the daemon, and the containers outlive both.
 package supervisor
 
 import (

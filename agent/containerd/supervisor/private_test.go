@@ -97,6 +97,35 @@ func TestContainerdOutlivesDaemonAndIsAdopted(t *testing.T) {
 	}
 }
 
+func TestOnlyAContainerdOfAnotherProgramIsOutdated(t *testing.T) {
+	h := containerdtest.Start(t)
+	pid := h.PID(t)
+	upgraded := t.TempDir()
+	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
+		if out, err := exec.Command("cp", filepath.Join(containerdtest.Binaries(t), name), upgraded).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	next, err := supervisor.New(config(h.Dir, upgraded))
+	if err != nil {
+		t.Fatal(err)
+	}
+	runs := func() bool { return unix.Kill(pid, 0) == nil }
+
+	if err := next.StopOutdated(t.Context()); err == nil || !runs() {
+		t.Fatalf("beside another daemon: error %v, containerd runs: %t; want both", err, runs())
+	}
+	h.Halt()
+	if err := h.Supervisor.StopOutdated(t.Context()); err != nil || !runs() {
+		t.Fatalf("with the same program: error %v, containerd runs: %t; want it to run", err, runs())
+	}
+	for range 2 { // the second call finds no process
+		if err := next.StopOutdated(t.Context()); err != nil || runs() {
+			t.Fatalf("with another program: error %v, containerd runs: %t; want neither", err, runs())
+		}
+	}
+}
+
 func stop(t *testing.T, s *supervisor.Supervisor) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

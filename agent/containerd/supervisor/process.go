@@ -3,9 +3,12 @@ package supervisor
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -47,9 +50,8 @@ func (s *Supervisor) pidFile() string    { return filepath.Join(s.cfg.RunDir, "c
 func (s *Supervisor) tempDir() string    { return filepath.Join(s.cfg.RunDir, "tmp") }
 func (s *Supervisor) outputFile() string { return filepath.Join(s.cfg.StateDir, "containerd.log") }
 
-// adopt returns the containerd that serves the socket or is starting; nil if there is
-// none. It kills one that does not answer.
-func (s *Supervisor) adopt(ctx context.Context) (*detached.Process, error) {
+// find returns the containerd that serves the socket or is starting; nil if there is none.
+func (s *Supervisor) find() (*detached.Process, error) {
 	pid := containerd.Listener(s.Address())
 	if pid == 0 {
 		pid = s.readPIDFile()
@@ -61,7 +63,45 @@ func (s *Supervisor) adopt(ctx context.Context) (*detached.Process, error) {
 	if errors.Is(err, unix.ESRCH) {
 		return nil, nil
 	}
+	return p, err
+}
+
+// outdatedTimeout limits the wait for the end of an outdated containerd, which a hung disk can delay. The daemon then
+// starts anyway.
+const outdatedTimeout = 2 * time.Second
+
+// StopOutdated ends a running containerd whose program is not the one that Run would start, so that the fixes of an
+// upgrade take effect without a reboot. Containers and their shims continue. Call it before Run, and before any client
+// uses containerd: it kills the process.
+func (s *Supervisor) StopOutdated(ctx context.Context) error {
+	unlock, err := s.lock()
 	if err != nil {
+		return err
+	}
+	defer unlock()
+	p, err := s.find()
+	if p == nil {
+		return err
+	}
+	defer p.Release()
+	program, err := os.Stat(s.tools.containerd)
+	if err != nil || p.Runs(program) {
+		return err
+	}
+	s.cfg.Log.InfoContext(ctx, "the program of containerd has changed, will restart it", slog.Int("pid", p.PID), slog.String("program", s.tools.containerd))
+	if err := p.Signal(syscall.SIGKILL); err != nil {
+		return err
+	}
+	if ended, err := p.EndsWithin(outdatedTimeout); ended || err != nil {
+		return err
+	}
+	return fmt.Errorf("process %d still runs %v after SIGKILL", p.PID, outdatedTimeout)
+}
+
+// adopt returns the running containerd; nil if there is none. It kills one that does not answer.
+func (s *Supervisor) adopt(ctx context.Context) (*detached.Process, error) {
+	p, err := s.find()
+	if p == nil {
 		return nil, err
 	}
 	err = s.waitForAnswer(ctx, p)

@@ -168,6 +168,9 @@ const listForeignRules = "nft list chain ip filter FORWARD"
 // listDNSServers prints the processes that answer the containers' DNS queries.
 const listDNSServers = `pgrep -fx '/usr/lib/skep/ctl dns-server .*'`
 
+// containerdProgram prints the file from which containerd runs. " (deleted)" follows if an upgrade has replaced it.
+const containerdProgram = "readlink /proc/$(cat /run/skep/containerd/containerd.pid)/exe"
+
 const tasks = "ctl service ps -q --no-trunc --filter desired-state=running idle | sort"
 
 func upgrade(s *fixture.Stage) {
@@ -176,6 +179,7 @@ func upgrade(s *fixture.Stage) {
 	s.Must("d1", "dpkg -i /run/skep-lab/host/second.deb", "Unpacking skep (99.0.0~rc1-1) over (")
 	s.Until("d1", "ctl version --format '{{.Server.Version}}'", laterVersion)
 	s.Must("d1", "tr '\\0' ' ' </proc/$(cat /run/skep.main)/cmdline", "/usr/bin/ctl daemon --log-level debug ")
+	s.Until("d1", containerdProgram, "/usr/lib/skep/containerd\n")
 	s.Until("d1", "ctl service ls", "2/2")
 	if now := s.Must("d1", tasks); now != was {
 		s.Errorf("tasks after the upgrade:\n%swant the same as before:\n%s", now, was)

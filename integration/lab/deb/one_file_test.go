@@ -115,12 +115,13 @@ func upgradeFile(s *fixture.Stage) {
 	first := strings.TrimSpace(s.Must("d1", "ls /var/lib/skep/runtime"))
 	keepsContainers(s, secondFile+" install")
 	s.Must("d1", "cmp "+secondFile+" /usr/local/bin/ctl && ls /var/lib/skep/runtime", first, secondRuntime)
+	s.Until("d1", containerdProgram, "/var/lib/skep/runtime/"+secondRuntime+"/containerd\n")
 	s.Must("d1", "ctl exec idle.1 echo runc works && ctl service scale idle=1", "runc works", "converged")
 
-	// As after a boot, no process is left of the first runtime.
+	// The shims are the last processes of the first runtime.
 	s.Must("d1", "ctl service scale idle=0")
 	s.Until("d1", "pgrep -fc '^/var/lib/skep/runtime/.*shim' || true", "0")
-	s.Must("d1", "systemctl stop skep && pkill -KILL -x containerd && while pgrep -x -r RSD containerd; do sleep 0.1; done; systemctl start skep")
+	s.Must("d1", "systemctl restart skep")
 	s.Until("d1", "ctl node ls", "Ready")
 	s.Must("d1", "ctl service scale idle=1", "converged")
 	wantOutput(s, "ls /var/lib/skep/runtime", secondRuntime+"\n")
