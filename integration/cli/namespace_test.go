@@ -6,6 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // inNamespace is set in the environment of a process that runInNamespace has started.
@@ -16,7 +20,7 @@ const inNamespace = "SKEP_TEST_NAMESPACE"
 // Without the right to create a namespace, daemons cannot change the host either: then it returns
 // false.
 func runInNamespace() (code int, ran bool) {
-	if os.Geteuid() != 0 || os.Getenv(inNamespace) != "" {
+	if !testenv.IsRoot() || os.Getenv(inNamespace) != "" {
 		return 0, false
 	}
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
@@ -34,9 +38,15 @@ func runInNamespace() (code int, ran bool) {
 
 // enableLoopback turns on the loopback interface of the process's namespace.
 func enableLoopback() error {
-	out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput()
+	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return fmt.Errorf("%w: %s", err, out)
+		return err
 	}
-	return nil
+	defer unix.Close(socket)
+	request, err := unix.NewIfreq("lo")
+	if err != nil {
+		return err
+	}
+	request.SetUint16(unix.IFF_UP)
+	return unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, request)
 }

@@ -1,7 +1,7 @@
 // Package cli runs ctl in testscript tests and checks its output.
 //
 // It owns the scripts under testdata and their commands. Those under words use a
-// simulated swarm (cli/clitest). Those under daemon start real daemons without a
+// simulated swarm (cli/clitest). Those under mission and daemon start real daemons without a
 // container runtime, so that they run anywhere.
 package cli
 
@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -74,15 +75,25 @@ func TestSimulatedSwarm(t *testing.T) {
 	})
 }
 
-// TestDaemon runs each script with its own daemons. The scripts find free addresses in
-// $ADDR, $ADDR2 and $ADDR3, and free ports of these in $PORT, $PORT2 and $PORT3. They
-// must stop every daemon that they start; testscript kills the rest.
+// TestMission shows what Skep exists for, with daemons of any user on the loopback interface.
+func TestMission(t *testing.T) {
+	t.Parallel()
+	runWithDaemons(t, "testdata/mission")
+}
+
 func TestDaemon(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	theirs, images := cfsslPrograms(t), newRegistry(t)
+	runWithDaemons(t, "testdata/daemon")
+}
+
+// runWithDaemons runs each script in dir with its own daemons. The scripts find free addresses in
+// $ADDR, $ADDR2 and $ADDR3, and free ports of these in $PORT, $PORT2 and $PORT3. They
+// must stop every daemon that they start; testscript kills the rest.
+func runWithDaemons(t *testing.T, dir string) {
+	images := newRegistry(t)
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/daemon",
+		Dir:                 dir,
 		RequireExplicitExec: true,
 		Deadline:            time.Now().Add(scriptsTimeout),
 		Setup: func(env *testscript.Env) error {
@@ -95,6 +106,7 @@ func TestDaemon(t *testing.T) {
 					t.Errorf("after the daemons of a script: %v", err)
 				}
 			})
+			env.Values[testKey{}] = env.T()
 			env.Setenv("RUN", run)
 			env.Setenv("GODEBUG", os.Getenv("GODEBUG")) // with fips140=on, all daemons run in FIPS 140-3 mode
 			env.Setenv("SKEP_TUNNEL_ONLY", "1")         // the output is the same, whether or not the kernel has WireGuard
@@ -117,35 +129,32 @@ func TestDaemon(t *testing.T) {
 		Condition: condition,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"ready": ready, "small": mountSmall, "word": word, "until": until, "page": page, "documented": documented,
-			"cut": truncate, "absent": absent, "showcerts": showcerts,
-			"guide": writeGuide, "cfssl": theirs.cfssl, "listening": listening, "push": images.push, "issuer": issuer,
+			"cut": truncate, "absent": absent, "showcerts": showcerts, "presents": presents,
+			"guide": writeGuide, "need": need, "listening": listening, "push": images.push, "issuer": issuer,
 			"cosignkey": publicKey(t), "mend": mend,
 		},
 	})
 }
 
 func condition(name string) (bool, error) {
-	if name == "tmpfs" {
-		return os.Geteuid() == 0 && exec.Command("mount", "--version").Run() == nil && canMount(), nil
-	}
 	if name == "nowireguard" { // only root makes the kernel load the module
 		_, err := os.Stat("/sys/module/wireguard")
-		return os.Geteuid() == 0 && err != nil && exec.Command("modprobe", "--dry-run", "wireguard").Run() != nil, nil
+		return err != nil && exec.Command("modprobe", "--dry-run", "wireguard").Run() != nil, nil
 	}
 	return false, fmt.Errorf("unknown condition %q", name)
 }
 
-// canMount reports whether this process may mount.
-func canMount() bool {
-	dir, err := os.MkdirTemp("", "skep")
-	if err != nil {
-		return false
+// testKey is the key of a script's test in its values.
+type testKey struct{}
+
+// need REQUIREMENT...: is [testenv.Need]. It must come before the first daemon.
+func need(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) == 0 {
+		ts.Fatalf("usage: need REQUIREMENT...")
 	}
-	defer os.Remove(dir)
-	if syscall.Mount("none", dir, "tmpfs", 0, "size=64k") != nil {
-		return false
+	for _, requirement := range args {
+		testenv.Need(ts.Value(testKey{}).(testing.TB), testenv.Requirement(requirement))
 	}
-	return syscall.Unmount(dir, syscall.MNT_DETACH) == nil
 }
 
 // ready DIR: waits until a daemon responds at DIR/ctl.sock.
@@ -244,12 +253,28 @@ func showcerts(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: showcerts ADDRESS FILE")
 	}
-	conn, err := tls.Dial("tcp", args[0], &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // openssl verifies it
-	ts.Check(err)
-	defer conn.Close()
 	var b bytes.Buffer
-	for _, c := range conn.ConnectionState().PeerCertificates {
+	for _, c := range peerCertificates(ts, args[0]) {
 		ts.Check(pem.Encode(&b, &pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
 	}
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), b.Bytes(), 0o600))
+}
+
+// [!] presents ADDRESS FILE: checks that the root in FILE has signed the certificate of a manager.
+func presents(ts *testscript.TestScript, neg bool, args []string) {
+	roots := x509.NewCertPool()
+	if len(args) != 2 || !roots.AppendCertsFromPEM([]byte(ts.ReadFile(args[1]))) {
+		ts.Fatalf("usage: presents ADDRESS FILE")
+	}
+	if _, err := peerCertificates(ts, args[0])[0].Verify(x509.VerifyOptions{Roots: roots}); (err != nil) != neg {
+		ts.Fatalf("verify the certificate of %s with %s: error %v, want one: %t", args[0], args[1], err, neg)
+	}
+}
+
+// peerCertificates returns the chain that a manager sends. The caller verifies it.
+func peerCertificates(ts *testscript.TestScript, address string) []*x509.Certificate {
+	conn, err := tls.Dial("tcp", address, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	ts.Check(err)
+	defer conn.Close()
+	return conn.ConnectionState().PeerCertificates
 }
