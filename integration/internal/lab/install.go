@@ -15,6 +15,9 @@ import (
 // machine downloads the packages.
 func (h *Host) Install(ctx context.Context, packages ...string) error {
 	dir, err := storedPackages(ctx, packages)
+	if err == nil {
+		dir, err = h.Share(ctx, dir)
+	}
 	if err != nil {
 		return fmt.Errorf("lab: install %s on %s: %w", strings.Join(packages, ", "), h.Name(), err)
 	}
@@ -61,7 +64,8 @@ if ! [ -e /run/skep-lab/usr ]; then
 	mkdir -p /run/skep-lab/usr/files /run/skep-lab/usr/work
 	mount -t overlay skep-lab -o lowerdir=/usr,upperdir=/run/skep-lab/usr/files,workdir=/run/skep-lab/usr/work /usr
 fi
-for package in "$1"/archives/*.deb; do
+cd "$1/archives"
+for package in *.deb; do
 	[ -e "$package" ] || continue # this machine has all of them
 	dpkg-deb --fsys-tarfile "$package" | tar -xC / --no-overwrite-dir --keep-directory-symlink --exclude=./var --exclude=./opt
 done

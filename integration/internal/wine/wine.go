@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // commandLimit limits each command. The first start of Wine takes longest.
@@ -37,11 +38,12 @@ for name in ctl probe; do
 done
 $enter sh -c 'mkdir /tmp/.wine && wineserver -p && wine wineboot' >/run/wine/log 2>&1 || { cat /run/wine/log; exit 1; }`
 
-// SkipIfMissing skips a test that cannot call Boot.
-func SkipIfMissing(t *testing.T) {
-	if os.Getenv("SKEP_WINE") == "" || os.Getenv("SKEP_WINDOWS") == "" {
-		t.Skip("SKEP_WINE or SKEP_WINDOWS is not set; run make wine-test")
-	}
+// Need states that a test calls Boot. Such a test is long, because Wine takes minutes to install.
+func Need(t *testing.T) {
+	t.Helper()
+	testenv.Long(t)
+	testenv.Built(t, "SKEP_WINE")
+	testenv.Built(t, "SKEP_WINDOWS")
 }
 
 // A Desk is a host with Wine. Its methods end the test after an error.
@@ -58,7 +60,9 @@ func Boot(t *testing.T, l *lab.Lab) Desk {
 	d.Check(os.CopyFS(h.Dir(), os.DirFS(os.Getenv("SKEP_WINDOWS"))))
 	d.Check(h.Boot(t.Context()))
 	d.Write("setup.sh", setup)
-	d.Run(0, "sh -e setup.sh '"+os.Getenv("SKEP_WINE")+"'")
+	root, err := h.Share(t.Context(), os.Getenv("SKEP_WINE"))
+	d.Check(err)
+	d.Run(0, "sh -e setup.sh '"+root+"'")
 	return d
 }
 

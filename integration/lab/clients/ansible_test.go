@@ -3,22 +3,18 @@
 package clients
 
 import (
-	"cmp"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestAnsibleFindsNothingToChangeInItsSecondRun(t *testing.T) {
 	s := newHosts(t, "ansible", "python3-docker", "python3-jsondiff")
-	docker, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker")) // docker_stack runs it
-	if err != nil {
-		t.Fatalf("%v; run make lab-long", err)
-	}
+	docker := testenv.Built(t, "SKEP_DOCKER")                // docker_stack runs it
 	shared, err := os.MkdirTemp("/var/tmp", "skep-ansible-") // in place of SSH to w1
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +22,7 @@ func TestAnsibleFindsNothingToChangeInItsSecondRun(t *testing.T) {
 	t.Cleanup(func() { _ = os.RemoveAll(shared) })
 	serve(s, "m1", defaultSocket)
 	serve(s, "w1", shared+"/docker.sock")
-	s.Must("m1", "mkdir /tmp/bin && ln -s "+docker+" /tmp/bin/docker && echo 'worker: unix://"+shared+"/docker.sock' >/tmp/testdata/hosts.yml")
+	s.Must("m1", "mkdir /tmp/bin && ln -s "+s.Share("m1", docker)+" /tmp/bin/docker && echo 'worker: unix://"+shared+"/docker.sock' >/tmp/testdata/hosts.yml")
 
 	play(s, "deploy.yml -e release=1", "swarm", "worker", "node", "front", "back", "volume", "secret", "config", "plain", "web", "agent", "stack")
 	tasks := awaitTasks(s)

@@ -4,7 +4,6 @@ package clients
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -79,10 +78,7 @@ func checkEmpty(s *fixture.Stage) {
 
 func TestDockerodeManagesAService(t *testing.T) {
 	s := newSwarm(t)
-	modules := filepath.Join(os.Getenv("SKEP_DOCKERODE"), "node_modules")
-	if _, err := os.Stat(modules); err != nil {
-		t.Fatalf("%v; run make lab-long", err)
-	}
+	modules := s.Share("m1", testenv.Built(t, "SKEP_DOCKERODE", "node_modules"))
 	serve(s, "m1", defaultSocket)
 	run(s, "NODE_PATH="+modules+" node panel.js")
 	checkEmpty(s)

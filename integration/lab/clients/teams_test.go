@@ -5,7 +5,6 @@ package clients
 import (
 	"cmp"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -22,10 +21,7 @@ const teamsGuide = "../../../docs/how-to/teams.md"
 // then finds the routes, and the container calls their servers.
 func TestTwoTeamsDeployAsTheirGuideSays(t *testing.T) {
 	testenv.Long(t)
-	docker, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker"))
-	if err != nil {
-		t.Fatalf("%v; run make lab-long", err)
-	}
+	docker := testenv.Built(t, "SKEP_DOCKER")
 	s := fixture.NewHosts(t, "m1", "w1", "desk")
 	flags, err := guide.Code(teamsGuide, "## Start Traefik")
 	if err = cmp.Or(err, s.Lab.PushImages(s.Ctx, "nginx")); err != nil {
@@ -37,7 +33,7 @@ func TestTwoTeamsDeployAsTheirGuideSays(t *testing.T) {
 	s.Must("w1", "ctl swarm join --token "+strings.TrimSpace(s.Must("m1", "ctl swarm join-token -q worker"))+" m1:2377")
 	s.Until("m1", "ctl node ls --filter name=w1", "Ready")
 
-	home := "cd /tmp; export XDG_CONFIG_HOME=/tmp/config DOCKER_CONFIG=/tmp/docker PATH=$PATH:" + filepath.Dir(docker) + "; "
+	home := "cd /tmp; export XDG_CONFIG_HOME=/tmp/config DOCKER_CONFIG=/tmp/docker PATH=$PATH:" + filepath.Dir(s.Share("desk", docker)) + "; "
 	typeTeamsGuide(s, home)
 	checkRoutes(s)
 
@@ -89,7 +85,7 @@ func typeTeamsGuide(s *fixture.Stage, home string) {
 
 // checkRoutes checks that the proxy reaches the server of each team, and that the other team does not.
 func checkRoutes(s *fixture.Stage) {
-	routes := s.Must("m1", filepath.Join(os.Getenv("SKEP_CLIENTS"), "traefik")+" /run/skep/docker/docker.sock",
+	routes := s.Must("m1", s.Share("m1", testenv.Built(s, "SKEP_CLIENTS", "traefik"))+" /run/skep/docker/docker.sock",
 		"router shop-web Host(`shop.example.com`)", "router bank-web Host(`bank.example.com`)")
 	for team, other := range map[string]string{"shop": "bank", "bank": "shop"} {
 		server := regexp.MustCompile(team + `-web (http://\S+)`).FindStringSubmatch(routes)

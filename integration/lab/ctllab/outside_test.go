@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // firewalls makes the machine refuse forwarded packets, as Docker does with either kind of iptables.
@@ -64,9 +65,9 @@ func (m machine) checkNoRouter(own string) {
 // installOneFile replaces the package by the one file, which has another name than ctl.
 func (m machine) installOneFile() {
 	m.Helper()
-	bundle, err := os.ReadFile(os.Getenv("SKEP_BUNDLE"))
+	bundle, err := os.ReadFile(testenv.Built(m, "SKEP_BUNDLE"))
 	if err != nil {
-		m.Skipf("SKEP_BUNDLE: %v; run make lab-test", err)
+		m.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(m.Hosts["machine"].Dir(), "bundle"), bundle, 0o600); err != nil {
 		m.Fatal(err)

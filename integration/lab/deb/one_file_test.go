@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // The programs that a host of TestTheOneFileFromInstallToPurge has. The second one has a runtime with the id secondRuntime.
@@ -47,9 +48,9 @@ func TestTheOneFileFromInstallToPurge(t *testing.T) {
 // oneFiles returns the plain ctl and two that contain a runtime, by their names on the host.
 func oneFiles(t *testing.T, ctl string) map[string]string {
 	t.Helper()
-	bundle, err := os.ReadFile(os.Getenv("SKEP_BUNDLE"))
+	bundle, err := os.ReadFile(testenv.Built(t, "SKEP_BUNDLE"))
 	if err != nil {
-		t.Skipf("SKEP_BUNDLE: %v; run make lab-test", err)
+		t.Fatal(err)
 	}
 	program, err := os.ReadFile(ctl)
 	if err != nil {

@@ -25,14 +25,14 @@ func TestAVirtualMachineThatDoesNotBootIsNamedAndEnded(t *testing.T) {
 	go qemu.Wait() // the script waits until the process is gone
 	pid := strconv.Itoa(qemu.Process.Pid)
 	for name, text := range map[string]string{
-		"machine.sh": string(script), "ip": "#!/bin/sh\nexit 1\n", "seq": "#!/bin/sh\necho 1\n",
+		"machine.sh": string(script), "ip": "#!/bin/sh\nexit 1\n",
 		"vm2.pid": pid, "serial2.log": "Waiting for root device\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	_, err = command(t.Context(), []string{"PATH=" + dir + ":" + os.Getenv("PATH")}, "bash", filepath.Join(dir, "machine.sh"), "wait", "2")
+	_, err = command(t.Context(), []string{"BOOT_SECONDS=1", "PATH=" + dir + ":" + os.Getenv("PATH")}, "bash", filepath.Join(dir, "machine.sh"), "wait", "2")
 	if err == nil || !strings.Contains(err.Error(), "vm2 did not boot") || !strings.Contains(err.Error(), "Waiting for root device") {
 		t.Errorf("got %v, want the machine and the end of its console", err)
 	}

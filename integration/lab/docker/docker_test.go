@@ -3,15 +3,13 @@
 package docker
 
 import (
-	"cmp"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -22,7 +20,7 @@ func TestMain(m *testing.M) {
 // A stage is a swarm with the manager m1 and the worker w1.
 type stage struct {
 	*fixture.Stage
-	program string // the path of the docker command
+	program string // the path of the docker command on the hosts
 }
 
 // docker runs the docker command on m1, and checks its output.
@@ -58,11 +56,11 @@ func (s stage) startWithSockets(host string) {
 }
 
 func TestClientsOfDockersAPI(t *testing.T) {
-	program, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker"))
-	if err != nil {
-		t.Skip("there is no docker command")
+	program := testenv.Built(t, "SKEP_DOCKER")
+	s := stage{fixture.NewSwarm(t, "m1", "w1"), "/run/docker-command"}
+	for host := range s.Hosts {
+		s.Must(host, "ln -s "+s.Share(host, program)+" "+s.program)
 	}
-	s := stage{fixture.NewSwarm(t, "m1", "w1"), program}
 	s.restartWithSockets("m1")
 	s.restartWithSockets("w1")
 	s.Until("m1", "ctl node ls", "Leader")
@@ -80,7 +78,7 @@ func TestClientsOfDockersAPI(t *testing.T) {
 		{"viewer", viewer}, {"newest", newest}, {"stacks", stacks}, {"swarm", swarm}, {"events", events},
 		{"inspect", inspect}, {"worker", worker}, {"removal", removal},
 	} {
-		t.Run(part.name, func(t *testing.T) { part.run(stage{s.In(t), program}) })
+		t.Run(part.name, func(t *testing.T) { part.run(stage{s.In(t), s.program}) })
 	}
 }
 
@@ -163,10 +161,11 @@ func discovery(s stage) {
 	address := strings.TrimSpace(s.docker(`inspect -f '{{(index .NetworkSettings.Networks "front").IPAddress}}' web.1`))
 	node := s.Hosts[strings.TrimSpace(s.docker("service ps --filter desired-state=running --format '{{.Node}}' web"))].Address().String()
 	s.T.Run("Traefik", func(t *testing.T) {
-		s.In(t).Must("m1", clientProgram(t, "traefik")+" "+discoverySocket, "web http://"+address+":80\n", "Host(`web`)")
+		testenv.Long(t) // its build takes minutes
+		s.In(t).Must("m1", clientProgram(s.In(t), "traefik")+" "+discoverySocket, "web http://"+address+":80\n", "Host(`web`)")
 	})
 	s.T.Run("Prometheus", func(t *testing.T) {
-		s, find := s.In(t), clientProgram(t, "prometheus")+" "+discoverySocket
+		s, find := s.In(t), clientProgram(s.In(t), "prometheus")+" "+discoverySocket
 		s.Must("m1", find+" tasks", address+":8080 ", node+":8080 ", "__meta_dockerswarm_service_name=web")
 		s.Must("m1", find+" services", "__meta_dockerswarm_service_name=web")
 		s.Must("m1", find+" nodes", "__meta_dockerswarm_node_hostname=w1")
@@ -174,15 +173,10 @@ func discovery(s stage) {
 	s.MustExit("m1", "DOCKER_HOST=unix://"+discoverySocket+" "+s.program+" service rm web", 1, "the role operator is required to remove a service, and this socket has the role discovery")
 }
 
-// clientProgram returns the path of a program of tools/dockerclients. Traefik is only part of make lab-long, because
-// its build takes minutes.
-func clientProgram(t *testing.T, name string) string {
-	t.Helper()
-	path, err := exec.LookPath(filepath.Join(os.Getenv("SKEP_CLIENTS"), name))
-	if err != nil {
-		t.Skipf("%v; run make lab-long", err)
-	}
-	return path
+// clientProgram returns the path on m1 of a program of tools/dockerclients.
+func clientProgram(s *fixture.Stage, name string) string {
+	s.Helper()
+	return s.Share("m1", testenv.Built(s, "SKEP_CLIENTS", name))
 }
 
 // viewer reads everything at a socket that cannot change anything.
@@ -212,7 +206,7 @@ func viewer(s stage) {
 
 // newest uses Docker's own client in Go, which is newer than the docker command.
 func newest(s stage) {
-	s.Must("m1", clientProgram(s.T, "moby")+" /run/docker.sock", "variables [A=1 B=2] secrets 1 configs 1", "event create moby", "event remove moby", "version 1.50")
+	s.Must("m1", clientProgram(s.Stage, "moby")+" /run/docker.sock", "variables [A=1 B=2] secrets 1 configs 1", "event create moby", "event remove moby", "version 1.50")
 }
 
 func stacks(s stage) {

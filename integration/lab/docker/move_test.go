@@ -3,15 +3,14 @@
 package docker
 
 import (
-	"cmp"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // shopFile refers to a secret and a config that exist in Docker only.
@@ -33,10 +32,7 @@ volumes: {data: {}}
 // TestTheGuideMovesAStackFromDockerSwarm runs the commands of the guide. Another swarm of Skep, on a host of its own, stands
 // for Docker Swarm: the docker command manages it, and its volume gets the path that Docker gives it.
 func TestTheGuideMovesAStackFromDockerSwarm(t *testing.T) {
-	program, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker"))
-	if err != nil {
-		t.Skip("there is no docker command")
-	}
+	program := testenv.Built(t, "SKEP_DOCKER")
 	shared, err := os.MkdirTemp("/var/tmp", "skep-move-")
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +42,7 @@ func TestTheGuideMovesAStackFromDockerSwarm(t *testing.T) {
 	s.Must("docker", "ctl swarm init && ctl node update --label-add disk=ssd self")
 	s.Must("docker", "nohup ctl context serve --docker unix://"+shared+"/docker.sock >/tmp/serve 2>&1 </dev/null &")
 	s.Until("docker", "test -S "+shared+"/docker.sock && echo listening", "listening")
-	s.Must("dev01", fmt.Sprintf(`mkdir -p /run/docker /tmp/shop && cd /run/docker && printf '#!/bin/sh\nDOCKER_CONFIG=/run/docker DOCKER_HOST=unix://%s/docker.sock exec %s "$@"\n' >docker && chmod 755 docker`, shared, program))
+	s.Must("dev01", fmt.Sprintf(`mkdir -p /run/docker /tmp/shop && cd /run/docker && printf '#!/bin/sh\nDOCKER_CONFIG=/run/docker DOCKER_HOST=unix://%s/docker.sock exec %s "$@"\n' >docker && chmod 755 docker`, shared, s.Share("dev01", program)))
 	s.Must("dev01", "cat >/tmp/shop/shop.yml <<'END'\n"+shopFile+"END")
 	run := func(code int, commands string, want ...string) string {
 		t.Helper()

@@ -120,10 +120,10 @@ func TestExclusiveServices(t *testing.T) {
 			database(s)
 		}, true},
 	} {
-		if tt.long && !testenv.IsLong() {
-			continue
-		}
 		ok := t.Run(tt.name, func(t *testing.T) {
+			if tt.long {
+				testenv.Long(t)
+			}
 			tt.run(&swarm{&fixture.Stage{T: t, Ctx: s.Ctx, Lab: s.Lab, Hosts: s.Hosts}, s.lease, s.lines, s.shared})
 		})
 		if !ok {

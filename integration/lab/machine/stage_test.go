@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -44,7 +45,7 @@ func newStage(t *testing.T, withSudo string, names ...string) stage {
 	t.Helper()
 	s := stage{fixture.NewHostsWithoutPower(t, names...), t.TempDir()}
 	s.Ctx = t.Context()
-	s.write(s.dir+"/ctl", s.oneFile(os.Getenv("SKEP_BIN")))
+	s.write(s.dir+"/ctl", s.oneFile(fixture.Ctl(s)))
 	s.command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", s.dir+"/key")
 	for name, h := range s.Hosts {
 		s.command("cp", "-a", "/var/lib/dpkg", "../deb/testdata/host.sh", "testdata/systemctl", "testdata/gate", "testdata/ssh.sh", "testdata/root.sh", s.dir+"/key", s.dir+"/key.pub", h.Dir())
@@ -85,10 +86,7 @@ func (s stage) write(path string, data []byte) {
 // oneFile returns a ctl with the runtime.
 func (s stage) oneFile(ctl string) []byte {
 	s.Helper()
-	if ctl == "" || os.Getenv("SKEP_BUNDLE") == "" {
-		s.Skip("SKEP_BIN or SKEP_BUNDLE is not set; run make lab-test")
-	}
-	return slices.Concat(s.read(ctl), s.read(os.Getenv("SKEP_BUNDLE")))
+	return slices.Concat(s.read(ctl), s.read(testenv.Built(s, "SKEP_BUNDLE")))
 }
 
 // command runs a program on this machine and returns its output.

@@ -9,7 +9,7 @@ import (
 )
 
 func TestTheProgramForWindowsCreatesASwarm(t *testing.T) {
-	wine.SkipIfMissing(t)
+	wine.Need(t)
 	s := newStage(t, "", "a", "b")
 	d := wine.Boot(t, s.Lab)
 	d.Write("key", string(s.read(s.dir+"/key")))

@@ -14,7 +14,7 @@ func TestNetworks(t *testing.T) {
 	for _, story := range []struct {
 		name string
 		run  func(*swarm)
-		long bool // only make lab-long runs it
+		long bool
 	}{
 		{name: "containers reach what their networks allow", run: flows},
 		{name: "a manager shows what another node sees", run: inspect},
@@ -34,10 +34,10 @@ func TestNetworks(t *testing.T) {
 		{name: "without encryption, a removed node is cut off within a second", run: removeSeparated},
 		{name: "the removal of the last network leaves nothing", run: remove},
 	} {
-		if story.long && !testenv.IsLong() {
-			continue
-		}
 		if !t.Run(story.name, func(t *testing.T) {
+			if story.long {
+				testenv.Long(t)
+			}
 			story.run(&swarm{&fixture.Stage{T: t, Ctx: s.Ctx, Lab: s.Lab, Hosts: s.Hosts}, s.wire})
 		}) {
 			s.LogRouterCounters()

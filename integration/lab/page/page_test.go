@@ -170,11 +170,12 @@ func TestChangesOfTheLeaderCauseNoFalseAlarm(t *testing.T) {
 func TestThePageOpensThroughSSH(t *testing.T) {
 	testenv.Long(t)
 	const sshd = "/usr/sbin/sshd"
-	if _, err := os.Stat(sshd); err != nil {
-		t.Skip("it needs the package openssh-server")
-	}
 	d := newDesk(t)
 	m1 := d.fleet.Members[0].Host
+	if err := m1.Install(t.Context(), "openssh-server"); err != nil {
+		t.Fatal(err)
+	}
+	d.run(m1, "grep -q ^sshd: /etc/passwd || useradd -l -M -r sshd")
 	key := d.run(d.host, "ssh-keygen -q -t ed25519 -N '' -f /run/key && cat /run/key.pub")
 	d.run(m1, "mkdir -p /run/sshd && ssh-keygen -q -t ed25519 -N '' -f /run/hostkey && echo '"+key+"' >/run/keys && "+
 		sshd+" -f /dev/null -h /run/hostkey -o AuthorizedKeysFile=/run/keys -o StrictModes=no -o PidFile=none -o UsePAM=no")

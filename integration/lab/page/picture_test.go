@@ -6,7 +6,10 @@ import (
 	"encoding/base64"
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestPicture makes the picture for the documentation, if SKEP_PICTURE names its file: a stack just after the loss of
@@ -14,7 +17,8 @@ import (
 func TestPicture(t *testing.T) {
 	file := os.Getenv("SKEP_PICTURE")
 	if file == "" {
-		t.Skip("make picture runs it")
+		testenv.Long(t)
+		file = filepath.Join(t.TempDir(), "picture.png")
 	}
 	tb := openPage(t)
 	for _, service := range []string{"shop_api --replicas 8", "shop_cache --replicas 3", "shop_proxy --replicas 2 --publish 80:80", "shop_agent --mode global"} {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
 )
 
@@ -37,7 +38,7 @@ type desk struct {
 const asAnna = "export XDG_CONFIG_HOME=/run/desk CTL_CONTEXT=prod; "
 
 func newDesk(t *testing.T) *desk {
-	fleet, err := cluster.New(t.Context(), cluster.Config{Ctl: os.Getenv("SKEP_BIN"), Managers: 3, Workers: 1})
+	fleet, err := cluster.New(t.Context(), cluster.Config{Ctl: fixture.Ctl(t), Managers: 3, Workers: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,9 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 	skepversion "github.com/skep-project/skep/internal/version"
 )
 
@@ -30,10 +33,11 @@ var releases = []release{
 	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
 	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
 	{"v0.2.0", "e8840b5732944f214ba535acd4e87ef245df55f1", 4},
+	{"v0.2.1-0.20261230012749-dd07d7e4f3f2", "dd07d7e4f3f233697f6a2fbcbfbb06b8adac84b9", 4},
 }
 
-// isSlowToBuild reports whether the released program takes over ten minutes of processor time to build with an empty cache.
-func (r release) isSlowToBuild() bool { return r.level >= 3 }
+// isNewest reports whether r is the release from which most users upgrade. The tests of the others are long.
+func (r release) isNewest() bool { return r == releases[len(releases)-1] }
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }
@@ -47,40 +51,59 @@ func (r release) drainsWithDeadline() bool { return r.level >= 4 }
 // hasLatestLevel reports whether the released program opens everything that the new one stores.
 func (r release) hasLatestLevel() bool { return r.level == skepversion.FeatureLevel }
 
-// ctl returns the path of the released ctl. It builds the program if the cache
-// does not contain it.
-func (r release) ctl(t *testing.T) string {
+// programs returns the paths of the released ctl and of its container runtime. The runtime takes minutes to build, so only
+// the long tests have the released one, since version 0.2. The others have today's.
+func (r release) programs(t *testing.T) []string {
+	t.Helper()
+	// Without optimizations, the compiler is a third faster. The standard library is the one that make has compiled.
+	const unoptimized, std = "-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false"
+	ctl := r.build(t, ".", "./cmd/ctl", []string{"CGO_ENABLED=0", "GOFIPS140=certified"},
+		unoptimized, std, "-ldflags=-s -w -X github.com/skep-project/skep/internal/version.Version="+r.version)
+	if !testenv.IsLong() || r.level < 4 {
+		return append(todaysRuntime(t), ctl)
+	}
+	runtime := func(pkg, cgo string) string {
+		return r.build(t, "tools/runtime", pkg, []string{"CGO_ENABLED=" + cgo, "GOFIPS140=off"},
+			unoptimized, std, "-ldflags=-s -w", "-tags=seccomp,no_btrfs,no_devmapper,no_zfs,no_cri,no_aufs,no_tracing")
+	}
+	const containerd = "github.com/containerd/containerd/v2/cmd/containerd"
+	return []string{runtime(containerd, "0"), runtime(containerd+"-shim-runc-v2", "0"), runtime("github.com/opencontainers/runc", "1"), ctl}
+}
+
+// todaysRuntime returns the paths of the container runtime under test.
+func todaysRuntime(t *testing.T) []string {
+	t.Helper()
+	bin := filepath.Dir(fixture.Ctl(t))
+	return []string{bin + "/containerd", bin + "/containerd-shim-runc-v2", bin + "/runc"}
+}
+
+// build returns the path of the program pkg of a module of the release. It builds the program if the cache does not
+// contain it.
+func (r release) build(t *testing.T, module, pkg string, env []string, flags ...string) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(cache, "skep", "release-"+r.commit)
-	ctl := filepath.Join(dir, "ctl")
-	if _, err := os.Stat(ctl); err == nil {
-		return ctl
+	program := filepath.Join(cache, "skep", "release-"+r.commit, filepath.Base(pkg))
+	if _, err := os.Stat(program); err == nil {
+		return program
 	}
 	source, err := r.source(t)
 	if err != nil {
-		t.Fatalf("get the source of release %s: %v\nfetch the history of the repository with git fetch --unshallow", r.version, err)
+		testenv.Lacks(t, "the source of release %s, which git fetch --unshallow gets: %v", r.version, err)
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	// The flags are those of "make build", so that the build cache can be used. Another
-	// test may build it at the same time, so the file gets its name only when it is
-	// complete.
-	partial := fmt.Sprintf("%s.%d", ctl, os.Getpid())
-	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-trimpath",
-		"-ldflags", "-s -w -X github.com/skep-project/skep/internal/version.Version="+r.version, "-o", partial, "./cmd/ctl")
-	build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0", "GOFIPS140=certified", "GOWORK=off")
+	// Another test may build it at the same time, so the file gets its name only when it is complete.
+	partial := fmt.Sprintf("%s.%d", program, os.Getpid())
+	build := exec.CommandContext(t.Context(), "go", slices.Concat([]string{"build", "-buildvcs=false", "-trimpath", "-o", partial}, flags, []string{pkg})...)
+	build.Dir, build.Env = filepath.Join(source, module), slices.Concat(os.Environ(), env, []string{"GOWORK=off"})
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build release %s: %v\n%s", r.version, err, out)
+		t.Fatalf("build %s of release %s: %v\n%s", pkg, r.version, err, out)
 	}
-	if err := os.Rename(partial, ctl); err != nil {
+	if err := os.Rename(partial, program); err != nil {
 		t.Fatal(err)
 	}
-	return ctl
+	return program
 }
 
 // source returns a directory with the source of the release: from the history of

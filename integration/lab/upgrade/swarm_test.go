@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -72,24 +73,13 @@ func newSwarm(t *testing.T, from release) *swarm {
 	return s
 }
 
-// binaries returns a directory with both versions of ctl, and the container runtime.
+// binaries returns a directory with both versions of ctl, each with its container runtime.
 func binaries(t *testing.T, from release) string {
 	t.Helper()
-	built := os.Getenv("SKEP_BIN")
-	if built == "" {
-		built = "../../../bin/ctl"
-	}
-	dir := t.TempDir()
-	copies := map[string]string{string(oldVersion) + "/ctl": from.ctl(t), string(newVersion) + "/ctl": built}
-	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
-		copies[name] = filepath.Join(filepath.Dir(built), name)
-	}
-	for name, from := range copies {
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
+	dir, today := t.TempDir(), fixture.Ctl(t)
+	for v, programs := range map[version][]string{oldVersion: from.programs(t), newVersion: append(todaysRuntime(t), today, filepath.Join(filepath.Dir(today), "ctr"))} {
+		if _, err := run(t.Context(), ".", "install", append([]string{"-D", "-t", filepath.Join(dir, string(v))}, programs...)...); err != nil {
 			t.Fatal(err)
-		}
-		if _, err := run(t.Context(), ".", "cp", from, filepath.Join(dir, name)); err != nil {
-			t.Fatalf("%v\nrun make build runtime", err)
 		}
 	}
 	if err := os.WriteFile(filepath.Join(dir, "ctl"), []byte(ctl), 0o755); err != nil {
@@ -125,7 +115,24 @@ func (s *swarm) install(v version, host string) {
 	if runs = strings.TrimSpace(runs); (runs == s.from.version) != (v == oldVersion) {
 		s.Errorf("the daemon of %s is version %s after the %s one was installed", host, runs, v)
 	}
+	if v == newVersion {
+		s.awaitNewRuntime(m)
+	}
 	s.Logf("== %s: %s version (%s), all nodes ready after %v", host, v, runs, time.Since(began).Round(time.Millisecond))
+}
+
+// awaitNewRuntime waits until today's containerd runs on a host, and executes a program in a container that the released one
+// has started.
+func (s *swarm) awaitNewRuntime(m *cluster.Member) {
+	s.Helper()
+	const bin = lab.BinDir + "/" + string(newVersion)
+	const isNew = "test /proc/$(cat /run/skep/containerd/containerd.pid)/exe -ef " + bin + "/containerd"
+	const ctr = bin + "/ctr --address /run/skep/containerd/containerd.sock --namespace skep"
+	task := strings.TrimSpace(s.mustRun(s.member("m1"), "ctl service ps -q --no-trunc --filter desired-state=running --filter node="+m.Name()+" every"))
+	s.must(cluster.Until(s.Context(), waitLimit, func(ctx context.Context) error {
+		_, err := m.Run(ctx, isNew+" && "+ctr+" task exec --exec-id probe$$ "+task+" true")
+		return err
+	}))
 }
 
 // makeLeader makes a manager the leader: the third one is stopped while the present leader stops

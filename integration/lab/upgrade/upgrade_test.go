@@ -22,8 +22,8 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
 		t.Run(r.commit[:8], func(t *testing.T) {
-			if !testenv.IsLong() && r.isSlowToBuild() {
-				t.Skip("make lab-long runs it")
+			if !r.isNewest() {
+				testenv.Long(t)
 			}
 			t.Parallel()
 			upgrade(newSwarm(t, r))
@@ -35,8 +35,8 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 // the time of the upgrades.
 func TestTheReleasedProgramsBuild(t *testing.T) {
 	for _, r := range releases {
-		if testenv.IsLong() || !r.isSlowToBuild() {
-			r.ctl(t)
+		if testenv.IsLong() || r.isNewest() {
+			r.programs(t)
 		}
 	}
 }

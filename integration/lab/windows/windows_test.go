@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/integration/internal/wine"
 )
@@ -30,8 +31,8 @@ type desk struct {
 }
 
 func TestTheProgramForWindowsOperatesASwarm(t *testing.T) {
-	wine.SkipIfMissing(t)
-	fleet, err := cluster.New(t.Context(), cluster.Config{Ctl: os.Getenv("SKEP_BIN"), Managers: 1})
+	wine.Need(t)
+	fleet, err := cluster.New(t.Context(), cluster.Config{Ctl: fixture.Ctl(t), Managers: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

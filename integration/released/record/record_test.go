@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/guide"
 	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -36,7 +37,8 @@ type recorder struct {
 func TestRecordARelease(t *testing.T) {
 	dir := os.Getenv("SKEP_RECORD")
 	if dir == "" {
-		t.Skip("make release-record sets SKEP_RECORD")
+		testenv.Long(t) // a rehearsal, so that "make release-record" works on the day of a release
+		dir = filepath.Join(t.TempDir(), "release")
 	}
 	if _, err := os.Stat(dir); err == nil {
 		t.Fatalf("%s exists: the files of a release never change", dir)
