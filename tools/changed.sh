@@ -2,11 +2,19 @@
 # changed.sh COMMIT prints the packages that differ from COMMIT, uncommitted and new files
 # included, and the packages whose tests depend on these, one a line. It prints nothing if
 # no file differs.
+#
+# changed.sh --own COMMIT prints only the directories in which a Go file differs, as ./DIR.
 set -euo pipefail
+own=false
+[ "$1" != --own ] || { own=true && shift; }
 
-base=$(git merge-base HEAD "$1") || { echo "compare with $1: no common commit; name another with \"make changed BASE=origin/main\"" >&2; exit 1; }
+base=$(git merge-base HEAD "$1") || { echo "compare with $1: no common commit; name another with BASE=origin/main" >&2; exit 1; }
 files=$(git -c core.quotePath=false diff --name-only --no-renames "$base" && git -c core.quotePath=false ls-files --others --exclude-standard)
 [ -n "$files" ] || exit 0
+if $own; then
+	sed -n 's|\(.*\)/[^/]*\.go$|./\1|p' <<<"$files" | sort -u
+	exit
+fi
 if grep -qxE 'go\.(mod|sum)' <<<"$files"; then
 	go list -tags lab ./...
 	exit
@@ -27,7 +35,7 @@ readers_of() {
 }
 
 # code are the packages that differ, and tests those of which only the tests can give another result.
-code=() tests=(./internal/arch) # which checks all sources, documents and the Makefile
+code=() tests=(./internal/arch) # which checks all sources and documents
 while read -r file; do
 	case $file in
 	tools/verify/*) tests+=(./internal/verifier) ;;
@@ -37,7 +45,7 @@ while read -r file; do
 	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
 	tools/offline.sh) tests+=(./integration/browser) ;;
 	tools/cfssl/*) tests+=(./integration/cli) ;;
-	Makefile | tools/changed.sh) tests+=(./integration/cmd/testtable) ;;
+	Makefile | tools/make/* | tools/changed.sh | tools/machine-packages.sh | tools/progress.sh) tests+=(./integration/cmd/testtable) ;;
 	tools/*) ;; # modules of their own
 	agent/guard/guardinit/testdata/*) code+=(./agent/guard/guardtest) tests+=(./agent/guard/guardinit) ;; # a program that tests build
 	*/testdata/*) tests+=("$(package_of "${file%%/testdata/*}")") ;;

@@ -46,7 +46,7 @@ for arch in "${arches[@]}"; do
 	step "building for $arch"
 	bin=$work/$arch
 	build_ctl linux "$arch" "$bin/ctl"
-	GOARCH=$arch go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd{,-shim-runc-v2}
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd{,-shim-runc-v2}
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
 	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags '-s -w' -o "$bin/skep-verify" .
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"

@@ -1,131 +1,71 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 )
 
-// slowest is the number of tests that the table lists.
-const slowest = 5
-
-// module is the prefix that all packages share, so the table leaves it out.
-const module = "github.com/skep-project/skep/"
+// The table lists the slowest tests, and each further one that takes too long.
+const (
+	slowest = 5
+	tooLong = 2 * time.Minute
+)
 
 // A phase is one target of the Makefile.
 type phase struct {
-	name string
-	took time.Duration
+	name                string
+	seconds, cpuSeconds int
 }
 
-// results are the tests of all phases.
-type results struct {
-	tests []test // those that ran, without subtests
-	// packages is the number of tested packages; of reused ones, Go printed a former result.
-	packages, reused int
-}
-
-type test struct {
-	pkg, name string
-	took      time.Duration
-}
-
-// readPhases returns the phases in the order in which they ended.
+// readPhases returns the phases in the order in which they ended. There are none if a build has failed before the first.
 func readPhases(dir fs.FS) ([]phase, error) {
 	data, err := fs.ReadFile(dir, "phases")
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	var all []phase
 	for line := range strings.Lines(string(data)) {
-		name, seconds, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
-		n, err := strconv.Atoi(seconds)
-		if err != nil {
-			return nil, fmt.Errorf("phases: line %q: want a name, a tab and seconds", line)
+		name, times, _ := strings.Cut(line, "\t")
+		p := phase{name: name}
+		if _, err := fmt.Sscan(times, &p.seconds, &p.cpuSeconds); err != nil {
+			return nil, fmt.Errorf("phases: line %q: want a name, seconds and CPU seconds, with tabs between them", line)
 		}
-		all = append(all, phase{name, time.Duration(n) * time.Second})
+		all = append(all, p)
 	}
 	return all, nil
-}
-
-// readTests reads the events of all files of "go test -json".
-func readTests(dir fs.FS) (results, error) {
-	var all results
-	names, err := fs.Glob(dir, "*.json")
-	if err != nil {
-		return all, err
-	}
-	for _, name := range names {
-		f, err := dir.Open(name)
-		if err != nil {
-			return all, err
-		}
-		if err := errors.Join(all.add(f), f.Close()); err != nil {
-			return all, fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	return all, nil
-}
-
-// event is a line of "go test -json", as cmd/test2json documents it.
-type event struct {
-	Action, Package, Test, Output string
-	Elapsed                       float64 // seconds
-}
-
-// add adds the events of one run of "go test".
-func (r *results) add(events io.Reader) error {
-	ran, reused := map[string][]test{}, map[string]bool{}
-	for lines := json.NewDecoder(bufio.NewReader(events)); ; {
-		var e event
-		if err := lines.Decode(&e); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return err
-		}
-		switch {
-		case e.Action == "output" && e.Test == "" && strings.HasSuffix(e.Output, "\t(cached)\n"):
-			reused[e.Package] = true
-		case e.Action != "pass" && e.Action != "fail" || strings.Contains(e.Test, "/"):
-		case e.Test == "":
-			r.packages++
-		default:
-			took := time.Duration(e.Elapsed * float64(time.Second))
-			ran[e.Package] = append(ran[e.Package], test{strings.TrimPrefix(e.Package, module), e.Test, took})
-		}
-	}
-	for pkg, tests := range ran {
-		if !reused[pkg] {
-			r.tests = append(r.tests, tests...)
-		}
-	}
-	r.reused += len(reused)
-	return nil
 }
 
 // write prints the table.
-func write(w io.Writer, phases []phase, r results) error {
+func write(w io.Writer, phases []phase, r results, seconds int) error {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(table, "\nPHASE\tSECONDS")
+	fmt.Fprintln(table, "\nPHASE\tSECONDS\tCPU SECONDS")
 	for _, p := range phases {
-		fmt.Fprintf(table, "%s\t%.0f\n", p.name, p.took.Seconds())
+		fmt.Fprintf(table, "%s\t%d\t%d\n", p.name, p.seconds, p.cpuSeconds)
 	}
-	slices.SortFunc(r.tests, func(a, b test) int {
-		return cmp.Or(cmp.Compare(b.took, a.took), strings.Compare(a.pkg+a.name, b.pkg+b.name))
+	tests := slices.SortedFunc(maps.Keys(r.took), func(a, b test) int {
+		return cmp.Or(cmp.Compare(r.took[b], r.took[a]), strings.Compare(a.String(), b.String()))
 	})
-	fmt.Fprintln(table, "\nSLOWEST TESTS\tSECONDS\tPACKAGE")
-	for _, t := range r.tests[:min(slowest, len(r.tests))] {
-		fmt.Fprintf(table, "%s\t%.1f\t%s\n", t.name, t.took.Seconds(), t.pkg)
+	if len(tests) > 0 {
+		fmt.Fprintln(table, "\nSLOWEST TESTS\tSECONDS\tPACKAGE")
 	}
-	fmt.Fprintf(table, "\nThe results of %d of %d packages are from a former run of the same code.\n", r.reused, r.packages)
+	for i, t := range tests {
+		if i < slowest || r.took[t] > tooLong {
+			fmt.Fprintf(table, "%s\t%.1f\t%s\n", t.name, r.took[t].Seconds(), t.pkg)
+		}
+	}
+	count := map[outcome]int{}
+	for _, o := range r.outcomes {
+		count[o]++
+	}
+	fmt.Fprintf(table, "\nThis run took %d s. The results of %d of %d packages are from a former run of the same code.\n", seconds, r.reused, r.packages)
+	fmt.Fprintf(table, "%d passed, %d failed, %d skipped\n", count[passed], count[failed], count[skipped])
 	return table.Flush()
 }

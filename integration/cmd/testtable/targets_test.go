@@ -4,10 +4,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // root is the path of the module's root folder from this package.
@@ -17,6 +20,7 @@ const root = "../../.."
 // the caller's repository.
 func output(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
+	testenv.Need(t, "make", "git")
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Dir = dir
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "GIT_") || strings.HasPrefix(v, "MAKE") })
@@ -43,11 +47,47 @@ func TestTheLinterWaitsForThatOfAnotherRun(t *testing.T) {
 }
 
 func TestTestsOfTheRuntimeFindContainerdInAFreshClone(t *testing.T) {
-	for _, args := range [][]string{{"unit-machine"}, {"test-packages", "PACKAGES=agent/containerd/supervisor"}} {
-		before, _, found := strings.Cut(recipes(t, args...), "SKEP_NEED_CONTAINERD")
-		if !found || !strings.Contains(before, " bin/containerd\n") {
+	for _, args := range [][]string{{"machine"}, {"unit-machine"}, {"test-packages", "PACKAGES=agent/containerd/supervisor"}} {
+		before, _, found := strings.Cut(recipes(t, args...), " ./agent/containerd/supervisor")
+		if !found || !regexp.MustCompile(`/containerd .* install .* bin/`).MatchString(before) {
 			t.Errorf("make %q does not install bin/containerd before the tests:\n%s", args, before)
 		}
+	}
+}
+
+func TestAPhaseFailsWithItsCommandAndStoresItsTimes(t *testing.T) {
+	dir := t.TempDir()
+	got := output(t, root, "sh", "-c", `make --keep-going RESULTS="$0" --file Makefile --file - bad good 2>&1 <<'END' || echo "make has failed"
+bad: ; $(call phase,first,echo to stderr >&2 && false && echo too far)
+good: ; $(call phase,second,echo to stdout)
+END`, dir)
+	if !regexp.MustCompile(`(?s)to stderr\n== first \(FAILED\).*to stdout\n== second: .*make has failed`).MatchString(got) {
+		t.Errorf("the output lacks that of a command, or the failure:\n%s", got)
+	}
+	if phases, err := readPhases(os.DirFS(dir)); len(phases) != 2 || phases[0].name != "first (FAILED)" || phases[1].name != "second" {
+		t.Errorf("stored phases %v, %v; want the failed first and the second", phases, err)
+	}
+}
+
+func TestGoReusesNoResultOfTestsThatUseTheMachine(t *testing.T) {
+	got := strings.Fields(output(t, root, "tools/machine-packages.sh"))
+	for pkg, want := range map[string]bool{
+		"./internal/tarcopy":            true, // states a need
+		"./agent/containerd/supervisor": true, // states it through a helper
+		"./manager/backup":              true, // runs a program
+		"./internal/id":                 false,
+	} {
+		if slices.Contains(got, pkg) != want {
+			t.Errorf("%s runs each time: %t, want %t", pkg, !want, want)
+		}
+	}
+}
+
+func TestTheProgressOfABuildEndsAtAllPackagesAndKeepsErrors(t *testing.T) {
+	got := output(t, root, "sh", "-c", `printf 'a/b\nunlisted\nc.go:1: undefined: x\nc\nc\n' | tools/progress.sh a/b c c`)
+	want := `^Compiling 2 packages.*\n 50 %  1 of 2 .*\nc.go:1: undefined: x\n100 %  2 of 2 .*\n$`
+	if !regexp.MustCompile(want).MatchString(got) {
+		t.Errorf("got:\n%swant %s", got, want)
 	}
 }
 
@@ -55,7 +95,7 @@ func TestChangedRunsEveryCheckOfTheSources(t *testing.T) {
 	// Make runs lines with $(MAKE) even in a dry run, so the test reads the recipe from make's database.
 	_, recipe, _ := strings.Cut(recipes(t, "--print-data-base", "help"), "\nchanged:")
 	recipe, _, _ = strings.Cut(recipe, "\n\n")
-	if !strings.Contains(recipe, " $(SOURCE_CHECKS) ") {
+	if !strings.Contains(recipe, "$(SOURCE_CHECKS) ") {
 		t.Errorf("make changed leaves out checks of the sources:\n%s", recipe)
 	}
 	got := recipes(t, "--eval=.SECONDEXPANSION:", "--eval=sources: $$(SOURCE_CHECKS)", "sources")
@@ -105,6 +145,9 @@ func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
 		}
 		if got := strings.Join(strings.Fields(output(t, repository, script, "HEAD")), " "); got != want {
 			t.Errorf("%s selects %s, want %s", file, got, want)
+		}
+		if got := output(t, repository, script, "--own", "HEAD"); (got == "./tools/release\n") != strings.HasSuffix(file, ".go") {
+			t.Errorf("%s changes the code of %q", file, got)
 		}
 		output(t, repository, "git", "clean", "--force")
 	}

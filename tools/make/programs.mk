@@ -1,0 +1,144 @@
+# The programs besides ctl: the container runtime and the tools. Each is built once for all clones, into a directory that
+# is named after the hash of its sources and settings.
+
+CACHE      := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/skep
+GO_VERSION := $(shell $(GO) env GOVERSION)
+
+# cached is the directory for the name $(1), the files $(2) and the settings $(3). pinned is that of the module tools/$(1).
+cached = $(CACHE)/$(1)-$(shell { cat $(2); echo $(3); } | sha256sum | cut -c1-16)
+pinned = $(call cached,$(1),tools/$(1)/go.mod tools/$(1)/go.sum $(2),$(GO_VERSION) $(3))
+
+# --- the programs that Skep ships ---
+
+RUNTIME_TAGS := no_btrfs no_devmapper no_zfs no_cri no_aufs no_tracing
+RUNC_TAGS    := seccomp,netgo,osusergo
+CONTAINERD   := github.com/containerd/containerd/v2/cmd
+RUNC         := github.com/opencontainers/runc
+
+RUNTIME := $(call pinned,runtime,,$(RUNTIME_TAGS) $(RUNC_TAGS) $(FIPS))
+VERIFY  := $(call pinned,verify,$(filter-out %_test.go,$(wildcard tools/verify/*.*)),$(FIPS))/skep-verify
+# The runtime and skep-verify as an archive for the self-contained binary.
+BUNDLE  := $(RUNTIME)/$(notdir $(call cached,bundle,tools/release/main.go,$(notdir $(VERIFY:/skep-verify=)))).zip
+
+# The commands $(1) of Go for containerd and for runc, which needs cgo.
+go-containerd = $(PRODUCT) $(GO) $(1) -C tools/runtime -tags '$(RUNTIME_TAGS)'
+go-runc       = $(PRODUCT) CGO_ENABLED=1 $(GO) $(1) -C tools/runtime -tags $(RUNC_TAGS)
+
+.PHONY: runtime node-runtime demo-build demo-programs deps
+
+copy-to-bin = @mkdir -p bin; for file in $(filter /%,$^); do cmp -s $$file bin/$$(basename $$file) || install -m 0755 $$file bin/; done
+
+runtime: node-runtime $(RUNTIME)/ctr $(VERIFY) ## build containerd, its shim, ctr, runc and skep-verify into bin/
+	$(copy-to-bin)
+
+node-runtime: $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/runc
+	$(copy-to-bin)
+
+$(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/ctr:
+	$(call go-containerd,build) -ldflags '-s -w' -o $@ $(CONTAINERD)/$(@F)
+
+$(RUNTIME)/runc:
+	@tools/packages.sh $(BUILD_PACKAGES)
+	$(call go-runc,build) -ldflags '-s -w' -o $@ $(RUNC)
+
+# The self-contained binary runs on any distribution, so its runc is static.
+$(RUNTIME)/static/runc:
+	@tools/packages.sh $(BUILD_PACKAGES)
+	$(call go-runc,build) -ldflags '-s -w -linkmode external -extldflags "-static -Wl,--build-id=none"' -o $@ $(RUNC)
+
+$(VERIFY):
+	$(PRODUCT) $(GO) build -C tools/verify -buildvcs=false -ldflags '-s -w' -o $@ .
+
+$(BUNDLE): $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc $(VERIFY)
+	$(PRODUCT) $(GO) run -C tools/release . $@ $^
+
+# --- the programs of integration/cmd ---
+
+COMMANDS := $(addprefix bin/,bench demo lab recovery soak stability)
+.PHONY: $(COMMANDS)
+
+$(COMMANDS):
+	@$(PRODUCT) $(GO) build -ldflags=-w -o $@ ./integration/cmd/$(@F)
+
+demo-programs: build node-runtime bin/demo
+
+# With these flags, "go list" prints the packages that are not in Go's cache.
+UNCOMPILED := -deps -f '{{if and .Stale (ne .Name "main")}}{{.ImportPath}}{{end}}'
+
+demo-build:
+	@tools/packages.sh $(BUILD_PACKAGES) $(LAB_PACKAGES)
+	@packages=$$($(PRODUCT) $(GO) list $(UNCOMPILED) ./cmd/ctl ./integration/cmd/demo \
+		$(if $(wildcard $(RUNTIME)/containerd),,&& $(call go-containerd,list) $(UNCOMPILED) $(CONTAINERD)/containerd $(CONTAINERD)/containerd-shim-runc-v2) \
+		$(if $(wildcard $(RUNTIME)/runc),,&& $(call go-runc,list) $(UNCOMPILED) $(RUNC))); \
+		GOFLAGS="$$GOFLAGS -v" $(MAKE) --silent demo-programs 2>&1 | tools/progress.sh $$packages
+	@echo 'The demonstration takes about three minutes.'
+
+# --- tools ---
+
+LINT        := $(call pinned,lint)/golangci-lint
+BUF         := $(call pinned,buf)/buf
+ACTIONLINT  := $(call pinned,actionlint)/actionlint
+GOVULNCHECK := $(call pinned,govulncheck)/govulncheck
+GOTESTSUM   := $(call pinned,gotestsum)/gotestsum
+NFPM        := $(call pinned,nfpm,tools/nfpm/main.go)/nfpm
+# An external CA for tests, with cfssljson beside it.
+CFSSL       := $(call pinned,cfssl)/cfssl
+# Programs that use Docker's API, and the docker command.
+CLIENTS     := $(call pinned,dockerclients,tools/dockerclients/*/*.go)
+DOCKERODE   := $(call cached,dockerode,tools/dockerclients/dockerode/package-lock.json)
+DOCKER      := $(or $(shell command -v docker),$(CACHE)/docker/docker)
+PROMTOOL    := $(or $(shell command -v promtool),$(CACHE)/promtool/promtool)
+# A root directory with Wine.
+WINE        := $(call cached,wine,tools/wine.sh)
+
+deps: packages runtime $(LINT) $(BUF) $(ACTIONLINT) $(GOTESTSUM) $(CFSSL) $(DOCKER) $(PROMTOOL) ## install system packages, and build the runtime and the tools
+
+# build-tool builds in the folder $(1) of tools/. A tool that runs only for seconds compiles faster without optimizations.
+build-tool  = CGO_ENABLED=0 $(GO) build -C tools/$(1) -buildvcs=false -ldflags '-s -w'
+UNOPTIMIZED := '-gcflags=all=-N -l -dwarf=false' -gcflags=std=-dwarf=false
+
+# "make test" needs only this one, which therefore shares the standard library with the product.
+$(GOTESTSUM):
+	$(PRODUCT) $(call build-tool,gotestsum) -o $@ gotest.tools/gotestsum
+
+$(LINT):
+	$(call build-tool,lint) -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+
+$(BUF):
+	$(call build-tool,buf) $(UNOPTIMIZED) -o $@ github.com/bufbuild/buf/cmd/buf
+
+$(ACTIONLINT) $(CFSSL):
+	$(call build-tool,$(@F)) $(UNOPTIMIZED) -o $(@D)/ tool
+
+$(GOVULNCHECK):
+	$(call build-tool,govulncheck) -o $(@D)/ tool
+
+$(NFPM):
+	$(call build-tool,nfpm) -o $@ .
+
+$(CLIENTS)/%:
+	$(call build-tool,dockerclients/$*) $(UNOPTIMIZED) -o $@ .
+
+$(DOCKERODE)/.done:
+	@tools/packages.sh npm=npm
+	@mkdir -p $(@D) && cp tools/dockerclients/dockerode/package*.json $(@D)
+	cd $(@D) && npm ci --ignore-scripts --omit=optional --no-audit --no-fund
+	@touch $@
+
+$(WINE)/.done:
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	tools/wine.sh $(@D)
+	@touch $@
+
+# Debian 12 has these two in the packages of their daemons.
+$(CACHE)/docker/docker:
+	tools/debian-program.sh $@ docker-cli docker.io
+
+$(CACHE)/promtool/promtool:
+	tools/debian-program.sh $@ promtool prometheus
+
+NODE_MODULES := integration/browser/node_modules/.package-lock.json
+
+$(NODE_MODULES): integration/browser/package-lock.json
+	@tools/packages.sh npm=npm
+	cd integration/browser && npm ci --ignore-scripts --no-audit --no-fund

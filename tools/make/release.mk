@@ -1,0 +1,68 @@
+# Packages, releases and their checks. See docs/dev/release.md.
+
+.PHONY: deb deb-lint vm-test release release-files release-record release-check $(addprefix release-check-,tests deps root rpm arm64 sources rebuild)
+
+deb: build runtime $(NFPM) ## build the Debian package into bin/, reproducibly
+	@packaging/deb.sh bin $(NFPM) bin
+
+deb-lint: deb ## check the newest package with lintian
+	@tools/packages.sh lintian=lintian
+	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
+
+# DEBIAN lists the releases that "make vm-test" boots.
+DEBIAN ?= bookworm trixie
+
+vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the self-contained binary on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 40 minutes for each release in DEBIAN (as root; not part of CI)
+
+vm-test-%: VM = $(CACHE)/vm-$*
+vm-test-%: lab-packages deb one-file
+	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh=openssh-client
+	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
+	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
+	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
+		{ ./test.sh 1 && ./one-file.sh 1 && ./programs.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
+
+# KEY is the SSH key that signs the release, and RELEASE its folder. With PUBLIC_KEY, the files are the same, but have no signature.
+RELEASE ?= bin/release/$(VERSION)
+CROSS   := x86_64-linux-gnu-gcc=gcc-x86-64-linux-gnu aarch64-linux-gnu-gcc=gcc-aarch64-linux-gnu
+
+release: ## build the release of this commit into bin/release/, signed with KEY=FILE
+	@tools/packages.sh $(BUILD_PACKAGES) $(CROSS) ssh-keygen=openssh-client
+	@$(MAKE) release-files
+
+release-files: $(NFPM)
+	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
+
+release-record: lab-packages build runtime ## write what this commit, a release, offers and stores into integration/released (as root)
+	@tools/packages.sh curl=curl openssl=openssl
+	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_RECORD=$(CURDIR)/integration/released/testdata/$(VERSION) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/released/record
+
+release-check: release-check-tests release-check-deps release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its long tests, its dependencies, its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
+
+release-check-tests:
+	@missing='$(filter-out $(notdir $(wildcard $(PASSED)/*)),$(LONG_PARTS))'; \
+		[ -z "$$missing" ] || { echo "long tests have not passed at this commit; run: make$$(printf ' test-long-%s' $$missing)" >&2; exit 1; }
+
+release-check-deps: $(GOVULNCHECK) ## look for newer patch versions and known vulnerabilities (flags in DEPCHECK)
+	@tools/packages.sh $(BUILD_PACKAGES)
+	$(PRODUCT) $(GO) run ./integration/cmd/depcheck -govulncheck $(GOVULNCHECK) -runtime-tags '$(RUNTIME_TAGS)' $(DEPCHECK)
+
+release-check-root:
+	@tools/packages.sh npm=npm jq=jq
+	packaging/release/sigstore-root.sh check
+
+release-check-rpm: $(NFPM)
+	@tools/packages.sh rpm=rpm busybox=busybox-static
+	NFPM=$(NFPM) packaging/release/check-rpm.sh $(RELEASE)
+
+release-check-arm64:
+	@tools/packages.sh qemu-system-aarch64=qemu-system-arm cpio=cpio busybox=busybox-static
+	$(PRODUCT) packaging/release/check-arm64.sh $(RELEASE)
+
+release-check-sources:
+	@tools/packages.sh dpkg-source=dpkg-dev
+	packaging/release/check-sources.sh $(RELEASE)
+
+release-check-rebuild:
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	packaging/release/check-rebuild.sh $(RELEASE)
