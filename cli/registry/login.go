@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -35,10 +36,10 @@ func (c Checker) CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) err
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "login: registry %q: %v", rpc.OneLine(auth.GetRegistry(), 100), err)
 	}
-	err = c.logIn(ctx, target, authn.FromConfig(authn.AuthConfig{
+	err = c.logIn(ctx, target, authn.AuthConfig{
 		Username: auth.GetUsername(), Password: string(auth.GetPassword()),
 		IdentityToken: string(auth.GetIdentityToken()), RegistryToken: string(auth.GetRegistryToken()),
-	}))
+	})
 	if refusal, ok := errors.AsType[*transport.Error](err); ok && (refusal.StatusCode == http.StatusUnauthorized || refusal.StatusCode == http.StatusForbidden) {
 		return rpc.Errorf(errdefs.ErrUnauthenticated, "login: registry %s refuses user %s", auth.GetRegistry(), rpc.OneLine(auth.GetUsername(), 100))
 	}
@@ -68,7 +69,7 @@ func (c Checker) fileOf(registry string) string {
 }
 
 // logIn requests the root of the registry's API, which needs a login but no permission for an image.
-func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Authenticator) error {
+func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.AuthConfig) error {
 	direct, plain, err := hostsfile.Direct(ctx, c.dir(), target.RegistryStr())
 	if errors.Is(err, fs.ErrPermission) { // the settings of a node can be only for root
 		direct, plain, err = http.DefaultTransport, false, nil
@@ -81,11 +82,25 @@ func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Au
 	} else if target, err = name.NewRegistry(target.RegistryStr(), name.Insecure); err != nil {
 		return err
 	}
-	authenticated, err := transport.NewWithContext(ctx, target, creds, direct, nil)
+	challenge, err := transport.Ping(ctx, target, direct)
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target.Scheme()+"://"+target.RegistryStr()+"/v2/", http.NoBody)
+	if strings.EqualFold(challenge.Scheme, "bearer") && creds.RegistryToken == "" {
+		if creds.RegistryToken, err = fetchToken(ctx, *challenge, creds, direct); err != nil {
+			return err
+		}
+	}
+	// Without a challenge, the transport sends the token or the password as it is, and only to the registry.
+	authenticated, err := transport.FromToken(target, authn.FromConfig(creds), direct, &transport.Challenge{}, nil)
+	if err != nil {
+		return err
+	}
+	scheme := "https"
+	if challenge.Insecure {
+		scheme = "http"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+target.RegistryStr()+"/v2/", http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -96,10 +111,30 @@ func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Au
 	return errors.Join(transport.CheckError(resp, http.StatusOK), resp.Body.Close())
 }
 
+// fetchToken gets a token from the server that the challenge of a registry names. The library refuses a private address
+// other than that of the registry, but the token server of a company often has one, and the pulls of nodes accept it. So the
+// library gets that server as the registry. direct decides whether the request needs TLS.
+func fetchToken(ctx context.Context, challenge transport.Challenge, creds authn.AuthConfig, direct http.RoundTripper) (string, error) {
+	realm, err := url.Parse(challenge.Parameters["realm"])
+	if err != nil {
+		return "", err
+	}
+	server, err := name.NewRegistry(realm.Host)
+	if err != nil {
+		return "", err
+	}
+	challenge.Insecure = true
+	token, err := transport.Exchange(ctx, server, authn.FromConfig(creds), direct, nil, &challenge)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(token.AccessToken, token.Token), nil
+}
+
 // errNoTLS is the error of onlyTLS.
 var errNoTLS = errors.New("a login is not sent without TLS")
 
-// onlyTLS refuses requests without TLS. The library would send them to private addresses and to names in .local, and
+// onlyTLS refuses requests without TLS. The library would send them to private addresses and to names in .localhost, and
 // wherever a registry sends it for a token.
 type onlyTLS struct{ http.RoundTripper }
 

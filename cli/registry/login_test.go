@@ -19,7 +19,7 @@ import (
 )
 
 // TestARegistryChecksALogin uses the two ways in which registries ask for credentials: with each request, or
-// for a token of another server.
+// for a token of another server, which may have a private address.
 func TestARegistryChecksALogin(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,7 +30,7 @@ func TestARegistryChecksALogin(t *testing.T) {
 			fmt.Fprint(w, `{"token":"pollen"}`)
 		case r.URL.Path == "/v2/" && (accepted || r.Header.Get("Authorization") == "Bearer pollen"):
 		case r.URL.Path == "/v2/" && strings.HasPrefix(r.Host, "localhost:"):
-			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="hive"`)
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+strings.Replace(r.Host, "localhost", "127.0.0.1", 1)+`/token",service="hive"`)
 			w.WriteHeader(http.StatusUnauthorized)
 		default:
 			w.Header().Set("WWW-Authenticate", `Basic realm="hive"`)
@@ -106,7 +106,9 @@ func TestALoginIsSentWithoutTLSOnlyIfTheHostsFileSaysSo(t *testing.T) {
 	} {
 		sent.Store(false)
 		err := hostsWith(t, tt.host, tt.hostsFile).CheckLogin(t.Context(), &modelv1.RegistryAuth{Registry: tt.host, Username: "bee", Password: []byte("honey")})
-		if sent.Load() != tt.plain || (err == nil) != tt.plain || err != nil && !strings.HasSuffix(err.Error(), tt.host+"/hosts.toml") {
+		// Only for a private address does a failure of HTTPS suggest a registry without TLS.
+		lacksHint := err != nil && tt.host == "10.9.9.9:5000" && !strings.HasSuffix(err.Error(), tt.host+"/hosts.toml")
+		if sent.Load() != tt.plain || (err == nil) != tt.plain || lacksHint {
 			t.Errorf("%s with %q: password sent: %v, %v; want %v, or an error that names hosts.toml", tt.host, tt.hostsFile, sent.Load(), err, tt.plain)
 		}
 	}

@@ -30,8 +30,8 @@ func newCDI(dirs []string) (*cdi.Cache, error) {
 	return cache, nil
 }
 
-// validator refuses the files for which the library would panic, for example one with a vendor of one
-// letter. The library calls it before it checks a file, and then ignores only that file.
+// validator refuses the files for which the library would panic, for example one with a mount that is
+// null. The library calls it before it checks a file, and then ignores only that file.
 type validator struct{}
 
 // Validate does the checks of the library that can panic.

@@ -210,6 +210,7 @@ func TestInvalidCDIFileHidesOnlyItsOwnDevices(t *testing.T) {
 		"good.json":   gpus,
 		"vendor.json": `{"cdiVersion": "0.6.0", "kind": "v/gpu", "devices": [{"name": "0", ` + edits + `}]}`,
 		"class.json":  `{"cdiVersion": "0.6.0", "kind": "vendor.example/c", "devices": [{"name": "0", ` + edits + `}]}`,
+		"kind.json":   `{"cdiVersion": "0.6.0", "kind": "-/gpu", "devices": [{"name": "0", ` + edits + `}]}`,
 		"null.json":   `{"cdiVersion": "0.6.0", "kind": "vendor.example/null", "devices": [{"name": "0", "containerEdits": {"mounts": [null]}}]}`,
 		"dot.yaml":    "cdiVersion: 0.6.0\nkind: vendor.example/net.card\ndevices: [{name: '0', containerEdits: {env: [A=1]}}]\n",
 		"text.yaml":   "text",
@@ -222,7 +223,7 @@ func TestInvalidCDIFileHidesOnlyItsOwnDevices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(o.List(), " "); got != "vendor.example/gpu=0 vendor.example/gpu=secret vendor.example/net.card=0" {
+	if got := strings.Join(o.List(), " "); got != "v/gpu=0 vendor.example/c=0 vendor.example/gpu=0 vendor.example/gpu=secret vendor.example/net.card=0" {
 		t.Errorf("the node offers %q, want the devices of the valid files", got)
 	}
 }

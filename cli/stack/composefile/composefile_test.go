@@ -177,8 +177,8 @@ func TestAnErrorAfterTheReplacementOfVariablesNamesItsLine(t *testing.T) {
 			"shop.yml: line 6: services.web.deploy.resources.limits.memory: invalid suffix",
 			"shop.yml: line 7: services.web.deploy.resources.reservations.memory: invalid suffix"},
 		"    ports:\n      - \"8080:80\"\n      - \"99999:80\"\n      - ${PORT:-80:http}\n": {
-			"shop.yml: line 6: services.web.ports.1: Invalid hostPort: 99999",
-			"shop.yml: line 7: services.web.ports.2: Invalid containerPort: http"},
+			"shop.yml: line 6: services.web.ports.1: invalid hostPort: 99999",
+			"shop.yml: line 7: services.web.ports.2: invalid containerPort: http"},
 		"    deploy: {replicas: 2\u00a0}\n": {"shop.yml: line 4: services.web.deploy.replicas: a no-break space"},
 	} {
 		f, err := read(t, map[string]string{"shop.yml": "services:\n  web:\n    image: x\n" + text}, "COUNT=many")
