@@ -5,10 +5,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // "go install" ignores the godebug lines of go.mod.
 func TestACtlFromGoInstallStartsOutsideFIPSMode(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	write(t, dir+"/go.mod", regexp.MustCompile(`(?m)^godebug .*$`).ReplaceAllString(read(t, "../go.mod"), ""))

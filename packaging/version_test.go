@@ -4,6 +4,8 @@ import (
 	"os"
 	"regexp"
 	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 const versionFile = "internal/version/VERSION"
@@ -11,6 +13,7 @@ const versionFile = "internal/version/VERSION"
 var developmentVersion = regexp.MustCompile(`^v0\.9\.0-0\.[0-9]{14}-[0-9a-f]{12}$`)
 
 func TestMakeAndGoGiveACommitTheSameVersion(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	dir, program := newRepository(t, "tools/version.sh", "internal/version/version.go"), t.TempDir()+"/program"
 	write(t, dir+"/go.mod", "module example.com/program\n\ngo 1.21\n")

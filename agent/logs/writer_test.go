@@ -125,6 +125,7 @@ func TestOneFileIsEmptiedAtItsLimit(t *testing.T) {
 // TestKilledWriterLosesNoLine kills the writer again and again while a container writes. Each line
 // must be in the log once, in order.
 func TestKilledWriterLosesNoLine(t *testing.T) {
+	testenv.Slow(t)
 	const lines, kills = 200_000, 25
 	n := newTestNode(t)
 	kill := n.writeInProcess()

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/testenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -101,6 +102,7 @@ func TestVaultAcceptsATokenOnlyForItsAudienceItsTimeAndItsKey(t *testing.T) {
 
 // TestWhatWasSignedStaysValidThroughRotations takes random steps. The leader deletes keys only now and then.
 func TestWhatWasSignedStaysValidThroughRotations(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	type signed struct {
 		leaf  Leaf
@@ -137,6 +139,7 @@ func TestWhatWasSignedStaysValidThroughRotations(t *testing.T) {
 
 // TestTasksThatKeepTheirFirstFilesAcceptEachOther stands for programs that read their files once, and for nodes without a manager.
 func TestTasksThatKeepTheirFirstFilesAcceptEachOther(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	type task struct {
 		leaf  Leaf
@@ -282,6 +285,7 @@ func TestAnIntermediateOfACompanySignsUntilItsEnd(t *testing.T) {
 }
 
 func TestTheServicesTrustOnlyTheKeyOfASuppliedCA(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	same := func(*x509.Certificate) {}
 	root := companyCA{}.issue("root", same)
@@ -312,6 +316,7 @@ func TestTheServicesTrustOnlyTheKeyOfASuppliedCA(t *testing.T) {
 }
 
 func TestAKeyCanBeSuppliedOnlyOnce(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	same := func(*x509.Certificate) {}
 	root, other := companyCA{}.issue("root", same), companyCA{}.issue("other", same)

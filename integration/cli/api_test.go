@@ -17,10 +17,12 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/freeport"
 	"github.com/skep-project/skep/integration/internal/rundir"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 func TestTheExampleClientWorksOverTheSocketAndWithMTLS(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	const source = "../../examples/client"
 	if _, err := os.ReadDir(source); err != nil { // so Go reuses no result after a change of these files

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // A flag is a line of flags.tsv: a command alone, or a command with a flag.
@@ -44,6 +45,7 @@ func (f flag) check(t *testing.T) error {
 }
 
 func TestEveryCommandAndFlagIsAccepted(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	checked := map[flag]bool{} // most flags are in every release
 	for _, dir := range releases(t) {

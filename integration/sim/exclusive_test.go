@@ -6,14 +6,22 @@ import (
 	"testing"
 )
 
-// exclusiveSeeds is the number of simulations of exclusive services. In seed 74, a host still has a lease when a backup is
-// restored that contains a task for it, whose slot has had a successor since.
+// exclusiveSeeds is the number of simulations of exclusive services.
 const exclusiveSeeds = 80
+
+// In this seed, a host still has a lease when a backup is restored that contains a task for it, whose slot has had a
+// successor since.
+func TestARestoreDoesNotRunAnExclusiveSlotTwice(t *testing.T) {
+	t.Parallel()
+	if err := NewExclusive(74).Run(); err != nil {
+		t.Error(err)
+	}
+}
 
 func TestAnExclusiveSlotNeverRunsTwice(t *testing.T) {
 	t.Parallel()
 	started, released, restarts, happened := 0, 0, 0, map[Fault]int{}
-	for seed := uint64(1); seed <= exclusiveSeeds && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= seeds(t, exclusiveSeeds) && !t.Failed(); seed++ {
 		if *seedFlag != 0 {
 			seed = *seedFlag
 		}
@@ -44,7 +52,7 @@ func TestAnExclusiveSlotNeverRunsTwice(t *testing.T) {
 func TestAnExclusiveSlotNeverRunsTwiceWhenHostsAreRemoved(t *testing.T) {
 	t.Parallel()
 	removed := 0
-	for seed := uint64(1); seed <= 20 && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= seeds(t, 20) && !t.Failed(); seed++ {
 		w := NewExclusive(seed)
 		removesHosts(w)
 		if err := w.Run(); err != nil {

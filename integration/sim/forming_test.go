@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/consensus"
 )
 
@@ -101,6 +102,7 @@ func TestThreeVotersNeedOneContactTime(t *testing.T) {
 }
 
 func TestALearnerWithABadLinkNeverRaisesTheQuorum(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for seed := range uint64(formingSeeds) {
 		f := newForming(t, seed)
@@ -115,6 +117,7 @@ func TestALearnerWithABadLinkNeverRaisesTheQuorum(t *testing.T) {
 
 // TestAThirdVoterWithABadLinkCostsNothing checks that the group keeps its leader and its writes, and makes no change after which it depends on that voter.
 func TestAThirdVoterWithABadLinkCostsNothing(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for seed := range uint64(formingSeeds) {
 		f := newForming(t, seed)

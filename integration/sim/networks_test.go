@@ -51,7 +51,7 @@ func TestNoSubnetAddressOrPortIsGivenTwice(t *testing.T) {
 		run(*seedFlag)
 		return
 	}
-	for seed := uint64(1); seed <= networkSeeds && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= seeds(t, networkSeeds) && !t.Failed(); seed++ {
 		run(seed)
 	}
 	for _, what := range []Situation{Restored, Reused, Waited, Grown, RolledBack, Abandoned} {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 var (
@@ -29,7 +31,7 @@ var configs = []Options{
 	{Members: 5, Steps: 1000, Loss: 0.3, Repeat: 0.2, Delay: 10, Crash: 0.002, Partition: 0.01, Change: 0.01, SnapshotEvery: 30},
 }
 
-// knownSeeds lists seeds that reproduce known faults. They run first.
+// knownSeeds lists seeds that reproduce known faults.
 var knownSeeds = []uint64{
 	202,  // a sole voter reads from a commit index that is older than its acknowledged writes
 	406,  // the same, for a learner's read before the core has seen that raft leads
@@ -56,6 +58,23 @@ func runWorld(t *testing.T, seed uint64, opt Options) *World {
 	return w
 }
 
+// seeds returns the number of seeds of a test: all in the long tier, and a quarter in CI. "make test" runs only known seeds.
+func seeds(t *testing.T, all uint64) uint64 {
+	t.Helper()
+	testenv.Slow(t)
+	if testenv.IsLong() {
+		return all
+	}
+	return all / 4
+}
+
+func TestKnownFaultsStayFixed(t *testing.T) {
+	t.Parallel()
+	for _, s := range knownSeeds {
+		runSeed(t, s)
+	}
+}
+
 func TestInvariants(t *testing.T) {
 	seed := *seedFlag
 	if s := os.Getenv("SKEP_SIM_SEED"); s != "" {
@@ -69,15 +88,13 @@ func TestInvariants(t *testing.T) {
 		t.Logf("%d acked, %d conflicted, %d refused, %d unknown, %d reads, %d crashes, %d snapshots, %d changes", w.Acked, w.Conflicted, w.Refused, w.Unknown, w.Read, w.Faults[Crashed], w.Snapshots, w.Changes)
 		return
 	}
-	for _, s := range knownSeeds {
-		runSeed(t, s)
-	}
+	least := seeds(t, leastSeeds)
 	var next, acked, worlds atomic.Uint64
 	deadline := time.Now().Add(*spendFlag)
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			for seed := next.Add(1); (seed <= leastSeeds || time.Now().Before(deadline)) && !t.Failed(); seed = next.Add(1) {
+			for seed := next.Add(1); (seed <= least || time.Now().Before(deadline)) && !t.Failed(); seed = next.Add(1) {
 				w := runSeed(t, seed)
 				acked.Add(uint64(w.Acked))
 				worlds.Add(1)
@@ -103,7 +120,7 @@ func TestInvariantsWithEveryFault(t *testing.T) {
 		return
 	}
 	happened := map[Fault]int{}
-	for seed := uint64(1); seed <= 30 && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= seeds(t, 30) && !t.Failed(); seed++ {
 		for f, n := range run(seed) {
 			happened[f] += n
 		}
@@ -117,6 +134,7 @@ func TestInvariantsWithEveryFault(t *testing.T) {
 }
 
 func TestSeedIsReproducible(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for _, seed := range []uint64{7, 8, 11} {
 		a, b := runSeed(t, seed), runSeed(t, seed)

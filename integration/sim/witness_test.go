@@ -84,7 +84,7 @@ func TestAManagerLeadsAfterTheWitnessHadTheLongerLog(t *testing.T) {
 	t.Parallel()
 	for _, every := range []uint64{1 << 40, 40} {
 		var all []int
-		for seed := uint64(1); seed <= 60; seed++ {
+		for seed := uint64(1); seed <= seeds(t, 60); seed++ {
 			w := settled(t, seed, Options{SnapshotEvery: every, Witness: true})
 			lost := w.manager()
 			away := w.members[slices.IndexFunc(w.members, func(m *member) bool { return m != lost && !m.witness })]
@@ -120,7 +120,7 @@ func TestAWitnessDoesNotDelayElections(t *testing.T) {
 	} {
 		var all []int
 		led := 0
-		for seed := uint64(1); seed <= 150; seed++ {
+		for seed := uint64(1); seed <= seeds(t, 150); seed++ {
 			w := settled(t, seed, Options{SnapshotEvery: 1 << 40, Witness: tt.witness})
 			lost := w.manager()
 			lost.crash(forever)
@@ -164,7 +164,7 @@ func TestInvariantsWithAWitness(t *testing.T) {
 			continue
 		}
 		copied, switched := 0, 0
-		for seed := uint64(1); seed <= 60 && !t.Failed(); seed++ {
+		for seed := uint64(1); seed <= seeds(t, 60) && !t.Failed(); seed++ {
 			w := runWorld(t, seed, opt)
 			copied, switched = copied+w.Copied, switched+w.Switched
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/exec/exectest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/store"
 	"github.com/skep-project/skep/node"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -60,6 +61,13 @@ type host struct {
 
 // inBubble runs a test with its own cluster in virtual time.
 func inBubble(t *testing.T, test func(t *testing.T, c *cluster)) {
+	t.Helper()
+	testenv.Slow(t)
+	inQuickBubble(t, test)
+}
+
+// inQuickBubble is inBubble for the stories that "make test" runs too. Each takes about a second.
+func inQuickBubble(t *testing.T, test func(t *testing.T, c *cluster)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/ca/issue/cfssltest"
 	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,6 +31,7 @@ func (h *host) stayOff(d time.Duration) {
 
 // Three years have two billion raft ticks. So the hosts run for a moment in each week, and are off in between.
 func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.T) {
+	testenv.Long(t)
 	inBubble(t, func(t *testing.T, c *cluster) {
 		const week, weeks = 7 * 24 * time.Hour, 3 * 52
 		m, backups := c.managers(1, nil)[0], t.TempDir()
@@ -207,6 +209,7 @@ func TestAScheduleEndsNoJoinTokenEarly(t *testing.T) {
 
 // Each bubble begins at the same time, so the second one has the corrected clock.
 func TestARotationFromAClockThatWasAheadShutsNobodyOut(t *testing.T) {
+	testenv.Slow(t)
 	image, bubble := filepath.Join(t.TempDir(), "state"), func(test func(*cluster)) {
 		synctest.Test(t, func(t *testing.T) {
 			c := &cluster{t: t, net: newNetwork(), log: newLogRecorder(t)}

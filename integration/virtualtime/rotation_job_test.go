@@ -136,7 +136,8 @@ func TestAJobThatIsKilledAtAnyStepLosesNoKeyAndTheNextRunEndsTheWork(t *testing.
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms, file := c.lockedSwarm()
 		j, twoKeys, inRotation := ms[0].remoteJob(), 0, 0
-		for step := int64(0); j.rotate(file, step).killed; step++ {
+		stride := int64(inTier(3, 1)) // odd, so that both kinds of step occur
+		for step := int64(0); j.rotate(file, step).killed; step += stride {
 			if strings.Contains(c.stored(file), " ") {
 				twoKeys++
 			}

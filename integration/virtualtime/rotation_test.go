@@ -122,7 +122,7 @@ func TestARotationContinuesUnderTheNextLeader(t *testing.T) {
 
 // TestABackupAfterRotationsCanBeRestored: a host that is off has a task of the first revision, whose secret was deleted since.
 func TestABackupAfterRotationsCanBeRestored(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(3, m)
 		m.createSecret("one")

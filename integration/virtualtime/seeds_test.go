@@ -1,20 +1,32 @@
 package virtualtime
 
-import "flag"
+import (
+	"flag"
 
-// chaosSeedCount is the default number of seeds.
+	"github.com/skep-project/skep/internal/testenv"
+)
+
+// inTier returns one of two sizes of a test.
+func inTier(ci, long uint64) uint64 {
+	if testenv.IsLong() {
+		return long
+	}
+	return ci
+}
+
+// chaosSeedCount is the number of seeds in which each kind of fault occurs.
 const chaosSeedCount = 4
 
 // chaosFrom and chaosCount select the seeds of a longer run.
 var (
 	chaosFrom  = flag.Uint64("chaos-from", 1, "first seed of the random faults")
-	chaosCount = flag.Uint64("chaos-count", chaosSeedCount, "number of seeds")
+	chaosCount = flag.Uint64("chaos-count", inTier(1, chaosSeedCount), "number of seeds")
 )
 
 // historyFrom and historyCount select the random histories of services.
 var (
 	historyFrom  = flag.Uint64("history-from", 1, "first seed of the random changes of services")
-	historyCount = flag.Uint64("history-count", 3, "number of seeds")
+	historyCount = flag.Uint64("history-count", inTier(1, 50), "number of seeds")
 )
 
 func chaosSeeds() []uint64 {

@@ -74,7 +74,7 @@ func TestRemoteCallLeavesAManagerWithoutPower(t *testing.T) {
 }
 
 func TestChangeWithALostAnswerIsMadeOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
 		api := c.remoteClient(userOf(ms, ms[1]))
 		defer api.Close()
@@ -91,7 +91,7 @@ func TestChangeWithALostAnswerIsMadeOnce(t *testing.T) {
 }
 
 func TestRemoteStreamLeavesAManagerWithoutPower(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
 		api := c.remoteClient(userOf(ms, ms[1]))
 		defer api.Close()

@@ -24,7 +24,7 @@ func (h *host) reaches(node *host) error {
 }
 
 func TestEveryManagerReachesTheAgentOfEveryNode(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		managers := c.managers(3, nil)
 		worker := c.workers(1, managers[0])[0]
 		for _, m := range managers {

@@ -9,13 +9,14 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestTasksAreSpreadEvenly(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(2, m)
 		m.mustRun("web", 4)
@@ -28,7 +29,7 @@ func TestTasksAreSpreadEvenly(t *testing.T) {
 }
 
 func TestTasksOfUnreachableHostAreReplacedAfterLease(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(3, m)
 		m.mustRun("web", 6)
@@ -98,7 +99,7 @@ func TestTasksOfUnreachableHostAreReplacedAfterLease(t *testing.T) {
 }
 
 func TestAnAgentThatRestartsWithinItsLeaseKeepsItsTasks(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(2, m)
 		m.mustRun("web", 4)
@@ -120,7 +121,7 @@ func TestAnAgentThatRestartsWithinItsLeaseKeepsItsTasks(t *testing.T) {
 }
 
 func TestTasksOfRebootedHostAreReplacedAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(2, m)
 		m.mustRun("web", 4)
@@ -164,7 +165,7 @@ func TestAnnouncedRestartExtendsLeaseToOneMinute(t *testing.T) {
 }
 
 func TestDrainMovesTasksAndActiveDoesNotMoveThemBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(2, m)
 		m.mustRun("web", 4)
@@ -182,7 +183,7 @@ func TestDrainMovesTasksAndActiveDoesNotMoveThemBack(t *testing.T) {
 }
 
 func TestAnnouncedHostShutdownReplacesTasksAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(2, m)
 		m.mustRun("web", 4)
@@ -204,7 +205,7 @@ func TestAnnouncedHostShutdownReplacesTasksAtOnce(t *testing.T) {
 }
 
 func TestARemovedNodeIsCutOffAndItsCertificateRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(3, m)
 		m.mustRun("web", 6)
@@ -250,7 +251,7 @@ func TestARemovedNodeIsCutOffAndItsCertificateRefused(t *testing.T) {
 }
 
 func TestRollingUpdateRespectsParallelism(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		ws := c.workers(3, m)
 		for _, w := range ws {
@@ -339,6 +340,7 @@ func TestNodeWithoutJournalStaysReadyAndKeepsTasks(t *testing.T) {
 
 // TestFailingTasksDelayNoOtherService runs a service whose 200 tasks end again and again.
 func TestFailingTasksDelayNoOtherService(t *testing.T) {
+	testenv.Long(t)
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
 		for _, w := range c.workers(5, ms[0]) {

@@ -151,7 +151,7 @@ func TestPendingNodeSurvivesRestartAndLeaderLoss(t *testing.T) {
 // TestPendingDaemonJoinsOnceAccepted checks that the daemon retries without a client,
 // through a reboot and an outage of the managers, and joins once it is accepted.
 func TestPendingDaemonJoinsOnceAccepted(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		text, _ := m.token(&controlv1.CreateTokenRequest{Approve: true})
 		w := c.host("w")
@@ -244,7 +244,7 @@ func TestRejectedNodeStopsAsking(t *testing.T) {
 // TestRestoreRevokesTokensOfBackup checks that the tokens are invalid, because their
 // uses since the backup are unknown.
 func TestRestoreRevokesTokensOfBackup(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		text, made := m.token(&controlv1.CreateTokenRequest{})
 		data := m.mustBackup()

@@ -195,7 +195,7 @@ func TestADataKeyIsReplacedOnlyWhenBothManagersHaveIt(t *testing.T) {
 // TestAForcedNewClusterDropsTheWitness loses the second manager and the witness, so that the first one has no
 // quorum. When the witness returns alone, it cannot replace the managers. Then it joins the new history as a worker.
 func TestAForcedNewClusterDropsTheWitness(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *cluster) {
+	inQuickBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(2, nil)
 		w := c.workers(1, ms[0])[0]
 		ms[0].makeWitness(w, true)

@@ -99,10 +99,10 @@ func Slow(t testing.TB) {
 // Long skips a test outside "make test-long".
 func Long(t testing.TB) {
 	t.Helper()
-	if !IsLong() {
+	if !IsLong() || testing.Short() {
 		t.Skip(LongReason)
 	}
 }
 
 // IsLong reports whether long tests run. A test can use it to add cases or repetitions.
-func IsLong() bool { return os.Getenv(longVariable) == "1" && !testing.Short() }
+func IsLong() bool { return os.Getenv(longVariable) == "1" }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -64,6 +65,7 @@ func (r *rejectingLog) Propose(ctx context.Context, tx []byte) (uint64, error) {
 // exactly once and that their removal ends. At the first feature level the store accepts
 // a second task in a slot, so the loop must wait for all its proposals.
 func TestFailingServiceDoesNotBlockOthers(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for _, level := range []uint32{featurelevel.First, featurelevel.Second} {
 		t.Run(fmt.Sprint("feature level ", level), func(t *testing.T) {

@@ -19,7 +19,7 @@ export SKEP_TEST_STRICT ?= $(if $(filter 0,$(shell id -u)),1)
 # analyzers of "go vet", which "go test" would otherwise run again. The timeout ends a package that hangs: beside other phases,
 # one can take four times as long as alone.
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped \
-	--jsonfile '$(abspath $(RESULTS))/$(1).json' -- -vet=off -ldflags=-w -timeout 40m
+	--jsonfile '$(abspath $(RESULTS))/$(1).json' -- -vet=off -ldflags=-s -timeout 40m
 # gorace is gotest with the race detector, which needs cgo.
 gorace = $(subst $(PRODUCT),CGO_ENABLED=1,$(gotest)) -race
 
@@ -55,7 +55,7 @@ mod-current:
 
 # actionlint would use shellcheck and pyflakes only where they happen to be installed.
 workflow-lint: $(ACTIONLINT)
-	$(call phase,workflows,$(ACTIONLINT) -shellcheck= -pyflakes=)
+	$(call phase,workflows,$(ACTIONLINT) -shellcheck= -pyflakes= .github/workflows/*.yml examples/pipeline/deploy.yml)
 
 CROSS_SYSTEMS ?= $(CLIENT_SYSTEMS)
 
@@ -72,7 +72,7 @@ alerts: $(PROMTOOL) ## the alerting rules for Prometheus
 # --- unit tests ---
 
 quick: $(GOTESTSUM)
-	$(call phase,quick tests,SKEP_TEST_STRICT= $(call gotest,quick) -short -p $$(($$(nproc) + 1)) ./...)
+	$(call phase,quick tests,SKEP_TEST_STRICT= SKEP_TEST_LONG= $(call gotest,quick) -short -p $$(($$(nproc) + 1)) ./...)
 
 machine: build runtime $(GOTESTSUM) ## the unit tests that use containers, the kernel or other programs (as root)
 	$(call phase,unit tests that use the machine,$(call gotest,machine) -p 3 -tags lab -count=1 $(MACHINE_UNITS))

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestClocks tests a swarm whose hosts have different times.
 func TestClocks(t *testing.T) {
+	testenv.Long(t)
 	s := &swarm{Stage: fixture.NewHosts(t, "m1", "m2", "m3", "w1"), names: []string{"m1", "m2", "m3"}}
 	s.Must("m1", "ctl swarm init --default-network host")
 	for host, role := range map[string]string{"m2": "manager", "m3": "manager", "w1": "worker"} {

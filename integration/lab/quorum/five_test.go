@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // TestFiveManagers tests five managers, each of which runs a task.
 func TestFiveManagers(t *testing.T) {
+	testenv.Long(t)
 	s := newSwarm(t, "", "m1", "m2", "m3", "m4", "m5")
 	s.Must("m1", "ctl service create --quiet --name still --replicas 5 --replicas-max-per-node 1 alpine sleep 1000000")
 	s.checkUndisturbed("still", s.changeRoles)

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/durable/durabletest"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -29,6 +30,7 @@ const managers = `ctl node ls --format '{{.Hostname}} {{.ManagerStatus}}'`
 // TestTwoManagersAndAWitness loses each manager in turn, then the one that has changes which the other
 // one missed. Then it adds a third manager and removes it.
 func TestTwoManagersAndAWitness(t *testing.T) {
+	testenv.Long(t) // the walkthrough has a witness too
 	s := fixture.NewSwarm(t, "m1", "m2", "w1", "w2")
 	token := strings.TrimSpace(s.Must("m1", "ctl swarm join-token -q worker"))
 	for _, name := range []string{"m2", "w1", "w2"} {

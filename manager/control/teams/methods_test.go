@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -54,6 +55,7 @@ var openMethods = map[string]string{
 
 // TestNoMethodShowsOrChangesAnotherTeam sends each request to two swarms, of which only one has the team bank.
 func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
