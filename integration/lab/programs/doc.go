@@ -2,5 +2,5 @@
 // is created with the commands of docs/how-to/postgresql.md.
 //
 // It needs the build tag lab. Package integration/internal/lab creates the hosts and the images.
-// With -short, each failure happens once.
+// Outside the long tier, each failure happens once.
 package programs
