@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -92,6 +93,7 @@ func TestInspectShowsReasonOfDemotion(t *testing.T) {
 }
 
 func TestTimeoutErrorNamesTheOperation(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	s := clitest.ThreeManagers()
 	s.KeepPending = true
@@ -120,6 +122,7 @@ func TestInterruptDoesNotStopTheOperation(t *testing.T) {
 }
 
 func TestPromoteWaitsForVoter(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	s := clitest.ThreeManagers()
 	s.LearnerPolls = 3 // reads before the new manager has its vote

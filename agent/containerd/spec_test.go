@@ -13,6 +13,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/testenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -76,6 +77,9 @@ func TestCapabilities(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
+			if slices.Contains(tt.add, "ALL") {
+				testenv.Need(t, testenv.Root) // all are those of this process
+			}
 			got, err := capabilities(defaultSets[0].capabilities, tt.add, tt.drop)
 			if tt.refused != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.refused) {

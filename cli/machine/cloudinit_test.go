@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -71,6 +72,7 @@ func (h *groupHost) userData(args string) clitest.Result {
 
 // boot runs user data.
 func (h *groupHost) boot(script string) ([]byte, error) {
+	testenv.Need(h.t, "curl")
 	h.write("user-data", script)
 	cmd := exec.CommandContext(h.t.Context(), "/bin/sh", filepath.Join(h.dir, "user-data"))
 	cmd.Env = []string{"HOME=" + h.dir, "PATH=" + h.dir + ":/usr/bin:/bin"}

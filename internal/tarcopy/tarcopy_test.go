@@ -271,6 +271,10 @@ func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) { bothWays(t, te
 
 func testAttributes(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"dir/program": "x", "dir/sub/y": "y"}), t.TempDir()
+	t.Cleanup(func() { // only root can remove the files of a read-only directory
+		os.Chmod(filepath.Join(from, "dir/sub"), 0o700)
+		os.Chmod(filepath.Join(to, "copy/sub"), 0o700)
+	})
 	at := unix.NsecToTimeval(1e18)
 	err := errors.Join(
 		unix.Mkfifo(filepath.Join(from, "dir/pipe"), 0o600),
