@@ -1,6 +1,8 @@
 package stack
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -8,6 +10,8 @@ import (
 // completeService returns copies of spec and template as the managers would store them, or one error with all faults. old is
 // the present spec of the service, nil for a new one.
 func completeService(old, spec *modelv1.ServiceSpec, template *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
+	spec = proto.CloneOf(spec)
+	spec.Exclusive = old.GetExclusive() // stack files have no key for it, and the checks below depend on it
 	spec, template, err := servicespec.Complete(spec, template)
 	if err != nil {
 		return nil, nil, err

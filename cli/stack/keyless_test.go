@@ -91,6 +91,17 @@ func TestADeploymentKeepsKeylessFields(t *testing.T) {
 	}
 }
 
+func TestADeploymentKeepsAServiceExclusive(t *testing.T) {
+	t.Parallel()
+	s := wanted()
+	old := stored(t, s)
+	old.Service.Spec.Exclusive = true
+	s.Spec.Labels["changed"] = "yes"
+	if u, err := (&deployment{}).newUpdate(old, s); err != nil || !u.request.GetSpec().GetExclusive() {
+		t.Errorf("got the spec %v, %v; want an exclusive one", u.request.GetSpec(), err)
+	}
+}
+
 func servicesWithEveryKey(t *testing.T) []stackspec.Service {
 	t.Helper()
 	read := func(path string, _ int) ([]byte, error) { return os.ReadFile(path) }
