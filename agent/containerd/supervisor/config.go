@@ -34,6 +34,10 @@ func (s *Supervisor) config(major int) string {
 	line("  gid = 0")
 	line("[ttrpc]")
 	line("  address = %s", quote(s.Address()+".ttrpc"))
+	// A containerd that starts ends the container of each shim that is silent for this time. On a busy host, the default
+	// of 5 s could let an upgrade end containers.
+	line("[timeouts]")
+	line(`  "io.containerd.timeout.shim.load" = "15s"`)
 	line("[debug]")
 	line("  level = \"warn\"")
 	if s.cfg.CgroupPath != "" {

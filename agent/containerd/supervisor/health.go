@@ -15,7 +15,7 @@ import (
 )
 
 // answerTimeout limits the time until a started containerd answers. It first loads the shims
-// of running containers, which takes up to 5 s for each.
+// of running containers, which takes up to 15 s for each.
 const answerTimeout = 60 * time.Second
 
 // waitForAnswer returns nil when containerd answers at its socket. It returns an error if the

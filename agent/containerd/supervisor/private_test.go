@@ -124,6 +124,9 @@ func TestOnlyAContainerdOfAnotherProgramIsOutdated(t *testing.T) {
 			t.Fatalf("with another program: error %v, containerd runs: %t; want neither", err, runs())
 		}
 	}
+	if _, err := os.Stat(next.Address()); err == nil {
+		t.Error("the socket is left, so clients would not wait for the next containerd")
+	}
 }
 
 func stop(t *testing.T, s *supervisor.Supervisor) {

@@ -92,10 +92,11 @@ func (s *Supervisor) StopOutdated(ctx context.Context) error {
 	if err := p.Signal(syscall.SIGKILL); err != nil {
 		return err
 	}
-	if ended, err := p.EndsWithin(outdatedTimeout); ended || err != nil {
-		return err
+	if ended, err := p.EndsWithin(outdatedTimeout); !ended {
+		return errors.Join(fmt.Errorf("process %d still runs %v after SIGKILL", p.PID, outdatedTimeout), err)
 	}
-	return fmt.Errorf("process %d still runs %v after SIGKILL", p.PID, outdatedTimeout)
+	// Clients wait for a missing socket, but fail at once at one without a listener.
+	return os.RemoveAll(s.Address())
 }
 
 // adopt returns the running containerd; nil if there is none. It kills one that does not answer.
