@@ -87,7 +87,7 @@ func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Au
 		return err
 	}
 	if strings.EqualFold(challenge.Scheme, "bearer") && creds.RegistryToken == "" {
-		if creds.RegistryToken, err = fetchToken(ctx, *challenge, creds, direct); err != nil {
+		if creds.RegistryToken, err = fetchToken(ctx, target, *challenge, creds, direct); err != nil {
 			return err
 		}
 	}
@@ -96,11 +96,7 @@ func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Au
 	if err != nil {
 		return err
 	}
-	scheme := "https"
-	if challenge.Insecure {
-		scheme = "http"
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+target.RegistryStr()+"/v2/", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, schemeOf(*challenge)+"://"+target.RegistryStr()+"/v2/", http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -111,10 +107,18 @@ func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Au
 	return errors.Join(transport.CheckError(resp, http.StatusOK), resp.Body.Close())
 }
 
+// schemeOf returns the scheme with which a registry has answered.
+func schemeOf(challenge transport.Challenge) string {
+	if challenge.Insecure {
+		return "http"
+	}
+	return "https"
+}
+
 // fetchToken gets a token from the server that the challenge of a registry names. The library refuses a private address
 // other than that of the registry, but the token server of a company often has one, and the pulls of nodes accept it. So the
 // library gets that server as the registry. direct decides whether the request needs TLS.
-func fetchToken(ctx context.Context, challenge transport.Challenge, creds authn.AuthConfig, direct http.RoundTripper) (string, error) {
+func fetchToken(ctx context.Context, target name.Registry, challenge transport.Challenge, creds authn.AuthConfig, direct http.RoundTripper) (string, error) {
 	realm, err := url.Parse(challenge.Parameters["realm"])
 	if err != nil {
 		return "", err
@@ -122,6 +126,10 @@ func fetchToken(ctx context.Context, challenge transport.Challenge, creds authn.
 	server, err := name.NewRegistry(realm.Host)
 	if err != nil {
 		return "", err
+	}
+	if realm.Host == target.RegistryStr() { // behind a proxy that terminates TLS, a registry can name itself with HTTP
+		realm.Scheme = schemeOf(challenge)
+		challenge.Parameters["realm"] = realm.String()
 	}
 	challenge.Insecure = true
 	token, err := transport.Exchange(ctx, server, authn.FromConfig(creds), direct, nil, &challenge)

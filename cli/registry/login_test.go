@@ -113,3 +113,21 @@ func TestALoginIsSentWithoutTLSOnlyIfTheHostsFileSaysSo(t *testing.T) {
 		}
 	}
 }
+
+func TestARegistryWithTLSMayNameItselfWithHTTP(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/token" {
+			fmt.Fprint(w, `{"access_token":"pollen"}`)
+		} else if r.Header.Get("Authorization") != "Bearer pollen" {
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	t.Cleanup(server.Close)
+	host := server.Listener.Addr().String()
+	logins := hostsWith(t, host, fmt.Sprintf("[host.%q]\nskip_verify = true", server.URL))
+	if err := logins.CheckLogin(t.Context(), &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}); err != nil {
+		t.Error(err)
+	}
+}

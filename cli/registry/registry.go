@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/user"
 	"path/filepath"
 	"unicode/utf8"
 
@@ -92,13 +93,28 @@ func hint(registry string, err error) string {
 func configFile() string {
 	dir := os.Getenv("DOCKER_CONFIG")
 	if dir == "" {
-		home, _ := os.UserHomeDir()
-		dir = filepath.Join(home, ".docker")
+		dir = filepath.Join(homeDir(), ".docker")
 	}
 	return filepath.Join(dir, "config.json")
 }
 
+// homeDir returns the home of the user, also without HOME, as in a unit of systemd. It is empty if there is none.
+func homeDir() string {
+	if home, err := os.UserHomeDir(); err == nil {
+		return home
+	}
+	if u, err := user.Current(); err == nil {
+		return u.HomeDir
+	}
+	return ""
+}
+
 func lookUp(ctx context.Context, target name.Registry) (*authn.AuthConfig, error) {
+	if _, err := os.UserHomeDir(); err != nil && homeDir() != "" { // the library looks only at variables
+		if err := os.Setenv("DOCKER_CONFIG", filepath.Dir(configFile())); err != nil {
+			return nil, err
+		}
+	}
 	found, err := authn.Resolve(ctx, authn.DefaultKeychain, target)
 	if err != nil {
 		return nil, err

@@ -73,3 +73,12 @@ func TestARetypedValueOfAnotherFileIsAWarning(t *testing.T) {
 		}
 	}
 }
+
+// Newer versions of the library that splits commands turn these into a newline and a tab.
+func TestACommandIsSplitAsInReleasedVersions(t *testing.T) {
+	t.Parallel()
+	_, p := project(t, map[string]string{"shop.yml": `services: {a: {image: alpine, command: 'echo a\nb "c\td"'}}`})
+	if got, want := strings.Join(p.Services["a"].Command, "|"), "echo|anb|ctd"; got != want {
+		t.Errorf("got the words %q, want %q", got, want)
+	}
+}
