@@ -66,7 +66,7 @@ lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(par
 # The packages whose long tests a part runs.
 LONG_PACKAGES = $(UNITS) $(histories_TARGETS:%=./integration/%) $(foreach part,$(LONG_PARTS),$($(part)_SUITES))
 
-# A part that has passed leaves a file here, for "make release-check".
+# A part that has passed with unchanged sources leaves a file here, for "make release-check".
 PASSED = $(CACHE)/passed/$(shell git rev-parse HEAD)
 
 test-long-parts:
@@ -76,7 +76,7 @@ $(LONG_PARTS:%=test-long-%): export SKEP_TEST_LONG = 1
 $(LONG_PARTS:%=test-long-%): test-long-%: as-root packages
 	@rm -f $(PASSED)/$* && tools/packages.sh rpm=rpm
 	$(call tier,$($*_TARGETS) $(if $($*_SUITES),long-suites PART=$*),-check long)
-	@[ -n "$$(git status --porcelain)" ] || install -D -m 0644 /dev/null $(PASSED)/$*
+	@[[ $(VERSION) == *+dirty || $$(tools/version.sh) != $(VERSION) ]] || install -D -m 0644 /dev/null $(PASSED)/$*
 
 long-suites: lab-programs
 	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
