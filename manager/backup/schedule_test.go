@@ -185,7 +185,7 @@ func TestALeaderThatCannotWriteKeepsTheIntervalOfBackups(t *testing.T) {
 
 func newIdentity(t *testing.T) *age.X25519Identity {
 	t.Helper()
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateX25519Identity() //nolint:staticcheck // users have such keys
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ type Lock struct {
 func ToKeys(texts ...string) (Lock, error) {
 	var l Lock
 	for _, text := range texts {
-		found, err := age.ParseRecipients(strings.NewReader(text))
+		found, err := age.ParseRecipients(strings.NewReader(text)) //nolint:staticcheck // its successor refuses the X25519 keys of stored schedules
 		if err != nil {
 			return Lock{}, rpc.Errorf(errdefs.ErrInvalidArgument, "recipient key: %v", err)
 		}

@@ -20,7 +20,7 @@ import (
 
 func newKeyPair(t testing.TB) (public, secret string) {
 	t.Helper()
-	i, err := age.GenerateX25519Identity()
+	i, err := age.GenerateX25519Identity() //nolint:staticcheck // users have such keys
 	if err != nil {
 		t.Fatal(err)
 	}
