@@ -2,6 +2,7 @@ package supervisor_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -118,6 +119,16 @@ func TestOnlyAContainerdOfAnotherProgramIsOutdated(t *testing.T) {
 	h.Halt()
 	if err := h.Supervisor.StopOutdated(t.Context()); err != nil || !runs() {
 		t.Fatalf("with the same program: error %v, containerd runs: %t; want it to run", err, runs())
+	}
+	program := filepath.Join(upgraded, "containerd")
+	if err := errors.Join(os.Rename(program, program+".whole"), os.WriteFile(program, []byte("\x7fELF"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if err := next.StopOutdated(t.Context()); err == nil || !runs() {
+		t.Fatalf("with a damaged program: error %v, containerd runs: %t; want both", err, runs())
+	}
+	if err := os.Rename(program+".whole", program); err != nil {
+		t.Fatal(err)
 	}
 	for range 2 { // the second call finds no process
 		if err := next.StopOutdated(t.Context()); err != nil || runs() {

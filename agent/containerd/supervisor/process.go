@@ -88,6 +88,9 @@ func (s *Supervisor) StopOutdated(ctx context.Context) error {
 	if err != nil || p.Runs(program) {
 		return err
 	}
+	if _, err := s.tools.major(ctx); err != nil { // an outdated containerd is better than a damaged one
+		return err
+	}
 	s.cfg.Log.InfoContext(ctx, "the program of containerd has changed, will restart it", slog.Int("pid", p.PID), slog.String("program", s.tools.containerd))
 	if err := p.Signal(syscall.SIGKILL); err != nil {
 		return err
