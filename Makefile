@@ -12,7 +12,7 @@ one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains contain
 	@mkdir -p bin/one-file && rm -f bin/one-file/ctl
 	cat bin/ctl $(BUNDLE) >bin/one-file/ctl && chmod 0755 bin/one-file/ctl
 
-install: one-file ## install it on this machine and start its daemon (as root)
+install: as-root one-file ## install it on this machine and start its daemon (as root)
 	@tools/packages.sh $(NODE_PACKAGES)
 	bin/one-file/ctl install
 

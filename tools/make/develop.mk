@@ -8,7 +8,7 @@ proto: $(BUF) ## generate the protobuf code
 docs: ## generate docs/reference/cli.md from the commands
 	SKEP_WRITE_DOCS=1 $(PRODUCT) $(GO) test -count=1 -run TheCommandReferenceIsCurrent ./cli
 
-picture: lab-packages build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)
+picture: as-root lab-packages build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)
 	@tools/packages.sh chromium=chromium
 	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_PICTURE=$(CURDIR)/docs/web-page.png $(PRODUCT) $(GO) test -tags lab -count=1 -run TestPicture ./integration/lab/page
 
@@ -16,12 +16,12 @@ man: build ## generate the manual pages into bin/man/
 	rm -rf bin/man && bin/ctl man bin/man
 
 # HOSTS is the number of hosts. SWARM=3 creates a swarm with three managers on them.
-lab: lab-packages build runtime bin/lab ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/ctl lab down stops them
+lab: as-root lab-packages build runtime bin/lab ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/ctl lab down stops them
 	@bin/lab up -hosts $(or $(HOSTS),5) -swarm $(or $(SWARM),0)
 
 FOR ?= 1h
 
-stability: lab-packages build runtime bin/stability ## run three managers on a busy disk for FOR; fails if there is an election (as root)
+stability: as-root lab-packages build runtime bin/stability ## run three managers on a busy disk for FOR; fails if there is an election (as root)
 	@bin/stability -bin $(CURDIR)/bin/ctl -for $(FOR)
 
 # SEED selects the faults of a soak. 0 means a random seed, which is printed.
@@ -29,12 +29,12 @@ SEED     ?= 0
 DURATION ?= 1h
 
 # The disks are mounted in a namespace of their own. A copy of the mount in another namespace would prevent the repair of a disk.
-soak: lab-packages build runtime bin/soak ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
+soak: as-root lab-packages build runtime bin/soak ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
 	@unshare --mount bin/soak -bin $(CURDIR)/bin/ctl -for $(DURATION) -seed $(SEED)
 
 TRIALS ?= 20
 
-recovery: lab-packages build runtime bin/recovery ## measure recovery times on lab hosts, TRIALS of each (as root)
+recovery: as-root lab-packages build runtime bin/recovery ## measure recovery times on lab hosts, TRIALS of each (as root)
 	@bin/recovery -bin $(CURDIR)/bin/ctl -trials $(TRIALS)
 
 FORMAT ?= table

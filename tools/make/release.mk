@@ -12,7 +12,7 @@ deb-lint: deb ## check the newest package with lintian
 # DEBIAN lists the releases that "make vm-test" boots.
 DEBIAN ?= bookworm trixie
 
-vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the self-contained binary on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 40 minutes for each release in DEBIAN (as root; not part of CI)
+vm-test: as-root $(DEBIAN:%=vm-test-%) ## the Debian package and the self-contained binary on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 40 minutes for each release in DEBIAN (as root; not part of CI)
 
 vm-test-%: VM = $(CACHE)/vm-$*
 vm-test-%: lab-packages deb one-file
@@ -33,7 +33,7 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 release-files: $(NFPM)
 	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
 
-release-record: lab-packages build runtime ## write what this commit, a release, offers and stores into integration/released (as root)
+release-record: as-root lab-packages build runtime ## write what this commit, a release, offers and stores into integration/released (as root)
 	@tools/packages.sh curl=curl openssl=openssl
 	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_RECORD=$(CURDIR)/integration/released/testdata/$(VERSION) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/released/record
 

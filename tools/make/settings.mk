@@ -40,7 +40,7 @@ BROWSER_PACKAGES := npm=npm chromium=chromium
 
 # A target that needs root says so before it builds for minutes.
 as-root:
-	@[ "$$(id -u)" = 0 ] || { echo '"make $(MAKECMDGOALS)" needs root: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo '"make $(MAKECMDGOALS)" needs root: sudo env "PATH=$$PATH" make $(strip $(MAKECMDGOALS) $(MAKEOVERRIDES))' >&2; exit 1; }
 
 packages: ## install the Debian packages that the tests need, if they are missing
 	@tools/packages.sh $(TEST_PACKAGES) $(BROWSER_PACKAGES)

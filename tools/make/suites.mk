@@ -137,16 +137,16 @@ LAB_SUITES = $(addprefix ./integration/lab/,membership walkthrough networks upgr
 lab-releases: lab-programs
 	$(call phase,build of releases,$(call golab,lab-releases) -run TheReleasedProgramsBuild ./integration/lab/upgrade)
 
-lab-test: lab-releases ## tests on several hosts made of network namespaces (as root)
+lab-test: as-root lab-releases ## tests on several hosts made of network namespaces (as root)
 	$(call phase,lab,$(call golab,lab) -p 3 $(filter-out %/quorum,$(LAB_SUITES)))
 
-quorum: lab-packages build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
+quorum: as-root lab-packages build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(call golab,quorum) ./integration/lab/quorum)
 
 windows-programs: $(WINE)/.done
 	GOOS=windows GOARCH=amd64 $(STATIC) -o bin/windows/ ./cmd/ctl ./integration/internal/wine/probe
 
-wine-test: lab-programs windows-programs ## ctl for Windows under Wine, with a swarm on lab hosts (as root)
+wine-test: as-root lab-programs windows-programs ## ctl for Windows under Wine, with a swarm on lab hosts (as root)
 	$(call phase,wine,SKEP_TEST_LONG=1 $(call golab,wine) -p 1 -run ProgramForWindows ./integration/lab/windows ./integration/lab/machine)
 
 soak-short: ## soak for 90 seconds (as root)

@@ -43,7 +43,7 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 
 # --- make test-long ---
 
-LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients machine lab
+LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients ctl-machine lab
 
 # A part runs its targets, and then its suites on lab hosts, one at a time.
 race_TARGETS         := unit-code
@@ -57,8 +57,8 @@ upgrade_TARGETS      := lab-releases
 upgrade_SUITES       := ./integration/lab/upgrade
 clients_TARGETS      := $(CLIENTS)/traefik $(DOCKERODE)/.done
 clients_SUITES       := ./integration/lab/clients ./integration/lab/docker
-machine_TARGETS      := windows-programs
-machine_SUITES       := ./integration/lab/machine ./integration/lab/windows
+ctl-machine_TARGETS  := windows-programs
+ctl-machine_SUITES   := ./integration/lab/machine ./integration/lab/windows
 # Each other suite that has long tests.
 lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(part)_SUITES)), \
 	$(sort $(patsubst %/,%,$(dir $(shell grep -lE 'testenv\.(Is)?Long\b' $(LAB_SUITES:%=%/*.go))))))
@@ -69,7 +69,7 @@ LONG_PACKAGES = $(UNITS) $(histories_TARGETS:%=./integration/%) $(foreach part,$
 # A part that has passed with unchanged sources leaves a file here, for "make release-check".
 PASSED = $(CACHE)/passed/$(shell git rev-parse HEAD)
 
-test-long-parts:
+test-long-parts: ## list the parts of test-long
 	@printf '%s\n' $(LONG_PARTS)
 
 $(LONG_PARTS:%=test-long-%): export SKEP_TEST_LONG = 1
@@ -78,10 +78,13 @@ $(LONG_PARTS:%=test-long-%): test-long-%: as-root packages
 	$(call tier,$($*_TARGETS) $(if $($*_SUITES),long-suites PART=$*),-check long)
 	@[[ $(VERSION) == *+dirty || $$(tools/version.sh) != $(VERSION) ]] || install -D -m 0644 /dev/null $(PASSED)/$*
 
+test-long-%:
+	@echo 'there is no part "$*"; the parts are: $(LONG_PARTS)' >&2; exit 1
+
 long-suites: lab-programs
 	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
 
-lab-long: $(addprefix test-long-,histories faults networks upgrade clients machine lab) ## the parts of test-long with whole nodes (as root)
+lab-long: $(addprefix test-long-,histories faults networks upgrade clients ctl-machine lab) ## the parts of test-long with whole nodes (as root)
 
 # --- make changed ---
 
