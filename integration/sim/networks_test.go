@@ -7,9 +7,11 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
-// networkSeeds is the number of simulations of networks.
+// networkSeeds is the number of simulations of networks, in CI too: a quarter of them reach no rollback.
 const networkSeeds = 70
 
 // seedIDs makes new ids depend on the seed until the test ends. The test must not be parallel. cryptotest.SetGlobalRandom
@@ -34,6 +36,7 @@ func (r *lockedReader) Read(p []byte) (int, error) {
 }
 
 func TestNoSubnetAddressOrPortIsGivenTwice(t *testing.T) {
+	testenv.Slow(t)
 	reached := map[Situation]int{}
 	run := func(seed uint64) {
 		seedIDs(t, seed)
@@ -51,7 +54,7 @@ func TestNoSubnetAddressOrPortIsGivenTwice(t *testing.T) {
 		run(*seedFlag)
 		return
 	}
-	for seed := uint64(1); seed <= seeds(t, networkSeeds) && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= networkSeeds && !t.Failed(); seed++ {
 		run(seed)
 	}
 	for _, what := range []Situation{Restored, Reused, Waited, Grown, RolledBack, Abandoned} {

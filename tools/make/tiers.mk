@@ -43,7 +43,7 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 
 # --- make test-long ---
 
-LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients ctl-machine lab
+LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients ctl-machine programs lab
 
 # A part runs its targets, and then its suites on lab hosts, one at a time.
 race_TARGETS         := unit-code
@@ -51,7 +51,7 @@ race-machine_TARGETS := unit-machine
 fuzz_TARGETS         := fuzz FUZZTIME=3s
 histories_TARGETS    := sim virtualtime
 faults_TARGETS       := soak-short bench-short cross
-faults_SUITES        := ./integration/lab/quorum ./integration/security
+faults_SUITES        := ./integration/lab/quorum ./integration/lab/membership ./integration/security
 networks_SUITES      := ./integration/lab/networks
 upgrade_TARGETS      := lab-releases
 upgrade_SUITES       := ./integration/lab/upgrade
@@ -59,6 +59,7 @@ clients_TARGETS      := $(CLIENTS)/traefik $(DOCKERODE)/.done
 clients_SUITES       := ./integration/lab/clients ./integration/lab/docker
 ctl-machine_TARGETS  := windows-programs
 ctl-machine_SUITES   := ./integration/lab/machine ./integration/lab/windows
+programs_SUITES      := ./integration/lab/programs ./integration/lab/identity ./integration/lab/exclusive
 # Each other suite that has long tests.
 lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(part)_SUITES)), \
 	$(sort $(patsubst %/,%,$(dir $(shell grep -lE 'testenv\.(Is)?Long\b' $(LAB_SUITES:%=%/*.go))))))
@@ -84,7 +85,7 @@ test-long-%:
 long-suites: lab-programs
 	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
 
-lab-long: $(addprefix test-long-,histories faults networks upgrade clients ctl-machine lab) ## the parts of test-long with whole nodes (as root)
+lab-long: $(addprefix test-long-,histories faults networks upgrade clients ctl-machine programs lab) ## the parts of test-long with whole nodes (as root)
 
 # --- make changed ---
 

@@ -32,6 +32,7 @@ volumes: {data: {}}
 // TestTheGuideMovesAStackFromDockerSwarm runs the commands of the guide. Another swarm of Skep, on a host of its own, stands
 // for Docker Swarm: the docker command manages it, and its volume gets the path that Docker gives it.
 func TestTheGuideMovesAStackFromDockerSwarm(t *testing.T) {
+	testenv.Long(t)
 	program := testenv.Built(t, "SKEP_DOCKER")
 	shared, err := os.MkdirTemp("/var/tmp", "skep-move-")
 	if err != nil {

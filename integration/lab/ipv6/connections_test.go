@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/internal/containerip"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // shop is a stack whose service web has a task on each of three nodes. When such a task is stopped, it finishes the open
@@ -44,6 +45,7 @@ const deploy = "ctl stack deploy --resolve-image never -c /tmp/shop.yml shop"
 
 // TestServicesOverIPv6 checks that the clients of a service notice over IPv6 no more of changes and failures than over IPv4.
 func TestServicesOverIPv6(t *testing.T) {
+	testenv.Long(t)
 	nodes := []string{"m1", "w1", "w2"}
 	s := fixture.NewHosts(t, nodes...)
 	outside, err := s.Lab.Host("outside")

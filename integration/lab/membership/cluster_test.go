@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // join joins a host with the token of a role.
@@ -43,6 +45,7 @@ func row(host string) string {
 // promotion and demotion. The role change must always complete, and the node's container
 // must not restart.
 func TestDaemonKilledDuringRoleChange(t *testing.T) {
+	testenv.Long(t)
 	s := newSwarm(t, "m1", "w1")
 	s.join("w1", "worker", "m1")
 	s.Must("m1", "ctl service create --name still --constraint node.hostname==w1 alpine sleep 1000000", "converged")

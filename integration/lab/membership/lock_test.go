@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // newLockedManagers creates managers with autolock, each with its own disk.
@@ -189,6 +190,7 @@ func TestRotatedUnlockKeyDecryptsNothing(t *testing.T) {
 // the swarm reports the manager as outdated. The manager unlocks with the previous key if
 // its host reboots, and receives the new one once there is space.
 func TestUnlockKeyRotationWithFullDisk(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	s := newLockedManagers(t, "m1", "m2", "m3")
 	former := s.unlockKey("m1")

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // killDaemon kills a host's daemon with SIGKILL.
@@ -104,6 +106,7 @@ func TestLostQuorumIsReported(t *testing.T) {
 // TestStatesAndReasonsDuringFailures runs an operator's commands during failures and checks the
 // states and reasons that they show.
 func TestStatesAndReasonsDuringFailures(t *testing.T) {
+	testenv.Long(t)
 	s := newSwarm(t, "m1", "w1", "w2", "w3")
 	for _, host := range []string{"w1", "w2", "w3"} {
 		s.join(host, "worker", "m1")

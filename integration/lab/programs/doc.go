@@ -2,5 +2,5 @@
 // is created with the commands of docs/how-to/postgresql.md.
 //
 // It needs the build tag lab. Package integration/internal/lab creates the hosts and the images.
-// Outside the long tier, each failure happens once.
+// Its test is long.
 package programs

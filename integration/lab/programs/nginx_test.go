@@ -19,8 +19,8 @@ const (
 		`--health-cmd 'wget -qO /dev/null http://127.0.0.1' --health-start-interval 100ms --update-monitor 500ms --rollback-monitor 500ms nginx`
 )
 
-// updates returns how often updateWebServer changes the page.
-func updates() int { return times(10) }
+// updates is how often updateWebServer changes the page.
+const updates = 10
 
 func updateWebServer(s *swarm) {
 	for _, name := range []string{"first", "second"} {
@@ -32,7 +32,7 @@ func updateWebServer(s *swarm) {
 	s.Must("m1", fmt.Sprintf(site, "page-0")+web)
 	clients := s.startClients()
 	s.serves(clients, "first page-0")
-	for i := range updates() {
+	for i := range updates {
 		next := fmt.Sprint("page-", i+1)
 		s.Must("m1", fmt.Sprintf(site, next)+fmt.Sprintf(`ctl service update -q --config-rm page-%d --config-add source=%s`, i, next)+siteFile+`web`)
 		s.serves(clients, "first "+next)
@@ -42,7 +42,7 @@ func updateWebServer(s *swarm) {
 // rotateCertificate replaces the certificate, and then tries to replace it by data with which nginx does
 // not start.
 func rotateCertificate(s *swarm) {
-	want := fmt.Sprint("second page-", updates())
+	want := fmt.Sprint("second page-", updates)
 	clients := s.startClients()
 	s.Must("m1", `ctl secret rotate -q web.pem /tmp/second.pem`)
 	s.serves(clients, want)

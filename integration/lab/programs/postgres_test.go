@@ -42,7 +42,7 @@ func powerFailure(s *swarm) {
 	s.Must("m1", "PASSWORD=first-password\n"+s.commands("## Create the database", "--name db=--name db "+flags))
 	s.Must("m1", `ctl exec db.1 psql -U postgres -c 'CREATE TABLE orders (id serial PRIMARY KEY)' && `+writer)
 	s.MustExit("m1", `ctl exec -e PGPASSWORD=wrong writer.1 psql -h db -U postgres`, 2, "password authentication failed")
-	for range times(5) {
+	for range 5 {
 		s.cutPowerOfDatabase()
 	}
 	s.Must("m1", `ctl explain db.1`, "db.1: it runs, after ", " in the last minutes: ")

@@ -67,6 +67,7 @@ func (s *swarm) awaitImage(name string) {
 }
 
 func TestPrograms(t *testing.T) {
+	testenv.Long(t) // CI runs nginx and PostgreSQL in the examples
 	s := newSwarm(t)
 	for _, tt := range []struct {
 		name string
@@ -89,12 +90,4 @@ func TestPrograms(t *testing.T) {
 			break // the next test needs the services of this one
 		}
 	}
-}
-
-// times returns how often a test repeats a failure or a change.
-func times(long int) int {
-	if !testenv.IsLong() {
-		return 1
-	}
-	return long
 }
