@@ -44,6 +44,8 @@ const (
 	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
 	// private users, trusted images, identities of services and the schedule for root rotations.
 	Fourth uint32 = 4
+	// Fifth is the level of version 0.3. docs/upgrade.md lists what it adds.
+	Fifth uint32 = 5
 )
 
 // RaiseAfter is how long every manager must have supported a level before the leader
@@ -53,10 +55,11 @@ const RaiseAfter = 24 * time.Hour
 
 // OfTemplate returns the lowest level at which an agent can run t.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
+	level := ForStoring(t)
 	if FourthLevelSetting(t) != "" {
-		return Fourth
+		level = max(level, Fourth)
 	}
-	return ForStoring(t)
+	return level
 }
 
 // ForStoring returns the lowest level of a cluster that accepts t. It can be lower than [OfTemplate], because version 0.1
