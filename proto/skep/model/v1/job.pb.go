@@ -326,6 +326,13 @@ type JobStatus struct {
 	// The last scheduled time that started no run, and the reason as text.
 	SkippedAt     int64  `protobuf:"varint,3,opt,name=skipped_at,json=skippedAt,proto3" json:"skipped_at,omitempty"`
 	SkippedReason string `protobuf:"bytes,4,opt,name=skipped_reason,json=skippedReason,proto3" json:"skipped_reason,omitempty"`
+	// The newest run that has completed, if runs has no completed one any more. From feature level 5.
+	LastCompleted *JobRun `protobuf:"bytes,5,opt,name=last_completed,json=lastCompleted,proto3" json:"last_completed,omitempty"`
+	// When the job got its cron expression and time zone. Earlier times are not missed runs. 0: before feature level 5.
+	ScheduledSince int64 `protobuf:"varint,6,opt,name=scheduled_since,json=scheduledSince,proto3" json:"scheduled_since,omitempty"`
+	// Names of volumes whose pin the job followed when that pin ended. A task that mounts one of them waits while
+	// the volume has no pin. Sorted. From feature level 5.
+	AwaitedPins   []string `protobuf:"bytes,7,rep,name=awaited_pins,json=awaitedPins,proto3" json:"awaited_pins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,6 +393,27 @@ func (x *JobStatus) GetSkippedReason() string {
 		return x.SkippedReason
 	}
 	return ""
+}
+
+func (x *JobStatus) GetLastCompleted() *JobRun {
+	if x != nil {
+		return x.LastCompleted
+	}
+	return nil
+}
+
+func (x *JobStatus) GetScheduledSince() int64 {
+	if x != nil {
+		return x.ScheduledSince
+	}
+	return 0
+}
+
+func (x *JobStatus) GetAwaitedPins() []string {
+	if x != nil {
+		return x.AwaitedPins
+	}
+	return nil
 }
 
 // JobRun is one execution of a job.
@@ -527,13 +555,16 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\btimezone\x18\x02 \x01(\tR\btimezone\x128\n" +
 	"\aoverlap\x18\x03 \x01(\x0e2\x1e.skep.model.v1.ScheduleOverlapR\aoverlap\x12\x1a\n" +
 	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xa5\x01\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xaf\x02\n" +
 	"\tJobStatus\x12)\n" +
 	"\x04runs\x18\x01 \x03(\v2\x15.skep.model.v1.JobRunR\x04runs\x12'\n" +
 	"\x0fscheduled_until\x18\x02 \x01(\x03R\x0escheduledUntil\x12\x1d\n" +
 	"\n" +
 	"skipped_at\x18\x03 \x01(\x03R\tskippedAt\x12%\n" +
-	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\"\xbe\x02\n" +
+	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\x12<\n" +
+	"\x0elast_completed\x18\x05 \x01(\v2\x15.skep.model.v1.JobRunR\rlastCompleted\x12'\n" +
+	"\x0fscheduled_since\x18\x06 \x01(\x03R\x0escheduledSince\x12!\n" +
+	"\fawaited_pins\x18\a \x03(\tR\vawaitedPins\"\xbe\x02\n" +
 	"\x06JobRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -586,12 +617,13 @@ var file_skep_model_v1_job_proto_goTypes = []any{
 var file_skep_model_v1_job_proto_depIdxs = []int32{
 	0, // 0: skep.model.v1.Schedule.overlap:type_name -> skep.model.v1.ScheduleOverlap
 	6, // 1: skep.model.v1.JobStatus.runs:type_name -> skep.model.v1.JobRun
-	1, // 2: skep.model.v1.JobRun.state:type_name -> skep.model.v1.JobRunState
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	6, // 2: skep.model.v1.JobStatus.last_completed:type_name -> skep.model.v1.JobRun
+	1, // 3: skep.model.v1.JobRun.state:type_name -> skep.model.v1.JobRunState
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_job_proto_init() }
