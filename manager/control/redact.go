@@ -65,12 +65,13 @@ func publicRoot(r *modelv1.RootCA) *modelv1.RootCA {
 		out.Rotation = &modelv1.RootRotation{
 			Id: x.GetId(), Phase: x.GetPhase(), From: publicRootKey(x.GetFrom()), To: publicRootKey(x.GetTo()), Cross: x.GetCross(),
 			Dropped: x.GetDropped(), StartedAt: x.GetStartedAt(), PhaseAt: x.GetPhaseAt(), Deadline: x.GetDeadline(),
-			OnStraggler: x.GetOnStraggler(), Spread: x.GetSpread(),
+			OnStraggler: x.GetOnStraggler(), Spread: x.GetSpread(), WaitsForLogins: x.GetWaitsForLogins(),
 		}
 	}
 	if x := r.GetLast(); x != nil {
 		out.Last = &modelv1.RootRotationEnd{
 			Id: x.GetId(), Outcome: x.GetOutcome(), StartedAt: x.GetStartedAt(), EndedAt: x.GetEndedAt(), LeftBehind: x.GetLeftBehind(),
+			Nodes: x.GetNodes(), Trusting: x.GetTrusting(), Renewed: x.GetRenewed(), Users: x.GetUsers(), UsersRenewed: x.GetUsersRenewed(),
 		}
 	}
 	return out

@@ -484,10 +484,12 @@ type RotationView struct {
 	Users        uint64 `protobuf:"varint,11,opt,name=users,proto3" json:"users,omitempty"`
 	UsersRenewed uint64 `protobuf:"varint,12,opt,name=users_renewed,json=usersRenewed,proto3" json:"users_renewed,omitempty"`
 	// Nodes and users that have not followed, at most 1000, and the number of all of them.
-	Stragglers    []*v1.RootStraggler `protobuf:"bytes,13,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
-	Behind        uint64              `protobuf:"varint,14,opt,name=behind,proto3" json:"behind,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Stragglers []*v1.RootStraggler `protobuf:"bytes,13,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
+	Behind     uint64              `protobuf:"varint,14,opt,name=behind,proto3" json:"behind,omitempty"`
+	// The rotation waits for the end of idle logins, until a RotateRootRequest joins it.
+	WaitsForLogins bool `protobuf:"varint,15,opt,name=waits_for_logins,json=waitsForLogins,proto3" json:"waits_for_logins,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RotationView) Reset() {
@@ -616,6 +618,13 @@ func (x *RotationView) GetBehind() uint64 {
 		return x.Behind
 	}
 	return 0
+}
+
+func (x *RotationView) GetWaitsForLogins() bool {
+	if x != nil {
+		return x.WaitsForLogins
+	}
+	return false
 }
 
 type RotateRootRequest struct {
@@ -9214,7 +9223,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13CondemnNodeResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\x12\x16\n" +
 	"\x06joined\x18\x02 \x01(\bR\x06joined\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xd1\x03\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xfb\x03\n" +
 	"\fRotationView\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x18.skep.model.v1.RootPhaseR\x05phase\x12\x16\n" +
@@ -9233,7 +9242,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"stragglers\x18\r \x03(\v2\x1c.skep.model.v1.RootStragglerR\n" +
 	"stragglers\x12\x16\n" +
-	"\x06behind\x18\x0e \x01(\x04R\x06behind\"\xcd\x02\n" +
+	"\x06behind\x18\x0e \x01(\x04R\x06behind\x12(\n" +
+	"\x10waits_for_logins\x18\x0f \x01(\bR\x0ewaitsForLogins\"\xcd\x02\n" +
 	"\x11RotateRootRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12 \n" +

@@ -402,7 +402,7 @@ func (*LogoutResponse) Descriptor() ([]byte, []int) {
 
 type EndLoginsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The claim "sub" or "email" of the tokens.
+	// The claim "sub", "email", "preferred_username", "upn" or "oid" of the tokens.
 	Subject       string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -3259,9 +3259,11 @@ type RootRotation struct {
 	// The caller that started the rotation, named as in the audit trail.
 	By string `protobuf:"bytes,11,opt,name=by,proto3" json:"by,omitempty"`
 	// Time over which the nodes distribute their renewals, in nanoseconds.
-	Spread        int64 `protobuf:"varint,12,opt,name=spread,proto3" json:"spread,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Spread int64 `protobuf:"varint,12,opt,name=spread,proto3" json:"spread,omitempty"`
+	// The rotation waits for the end of idle logins. The schedule sets it, and each request clears it. From feature level 5.
+	WaitsForLogins bool `protobuf:"varint,20,opt,name=waits_for_logins,json=waitsForLogins,proto3" json:"waits_for_logins,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RootRotation) Reset() {
@@ -3376,6 +3378,13 @@ func (x *RootRotation) GetSpread() int64 {
 		return x.Spread
 	}
 	return 0
+}
+
+func (x *RootRotation) GetWaitsForLogins() bool {
+	if x != nil {
+		return x.WaitsForLogins
+	}
+	return false
 }
 
 // RootKey is a root certificate and its private key.
@@ -3533,7 +3542,13 @@ type RootRotationEnd struct {
 	// Nodes and users that had not followed, at most 1000.
 	Stragglers []*RootStraggler `protobuf:"bytes,5,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
 	// Number of all nodes and users that had not followed.
-	LeftBehind    uint64 `protobuf:"varint,6,opt,name=left_behind,json=leftBehind,proto3" json:"left_behind,omitempty"`
+	LeftBehind uint64 `protobuf:"varint,6,opt,name=left_behind,json=leftBehind,proto3" json:"left_behind,omitempty"`
+	// The numbers of RotationView at the end. From feature level 5.
+	Nodes         uint64 `protobuf:"varint,7,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	Trusting      uint64 `protobuf:"varint,8,opt,name=trusting,proto3" json:"trusting,omitempty"`
+	Renewed       uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	Users         uint64 `protobuf:"varint,10,opt,name=users,proto3" json:"users,omitempty"`
+	UsersRenewed  uint64 `protobuf:"varint,11,opt,name=users_renewed,json=usersRenewed,proto3" json:"users_renewed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3606,6 +3621,41 @@ func (x *RootRotationEnd) GetStragglers() []*RootStraggler {
 func (x *RootRotationEnd) GetLeftBehind() uint64 {
 	if x != nil {
 		return x.LeftBehind
+	}
+	return 0
+}
+
+func (x *RootRotationEnd) GetNodes() uint64 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+func (x *RootRotationEnd) GetTrusting() uint64 {
+	if x != nil {
+		return x.Trusting
+	}
+	return 0
+}
+
+func (x *RootRotationEnd) GetRenewed() uint64 {
+	if x != nil {
+		return x.Renewed
+	}
+	return 0
+}
+
+func (x *RootRotationEnd) GetUsers() uint64 {
+	if x != nil {
+		return x.Users
+	}
+	return 0
+}
+
+func (x *RootRotationEnd) GetUsersRenewed() uint64 {
+	if x != nil {
+		return x.UsersRenewed
 	}
 	return 0
 }
@@ -8502,7 +8552,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x03R\x05since\x12\x1f\n" +
 	"\vanswered_at\x18\x05 \x01(\x03R\n" +
-	"answeredAt\"\x99\x03\n" +
+	"answeredAt\"\xc3\x03\n" +
 	"\fRootRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x18.skep.model.v1.RootPhaseR\x05phase\x12*\n" +
@@ -8517,7 +8567,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fon_straggler\x18\n" +
 	" \x01(\x0e2\x1e.skep.model.v1.StragglerPolicyR\vonStraggler\x12\x0e\n" +
 	"\x02by\x18\v \x01(\tR\x02by\x12\x16\n" +
-	"\x06spread\x18\f \x01(\x03R\x06spreadJ\x04\b\r\x10\x14\"\x9c\x01\n" +
+	"\x06spread\x18\f \x01(\x03R\x06spread\x12(\n" +
+	"\x10waits_for_logins\x18\x14 \x01(\bR\x0ewaitsForLoginsJ\x04\b\r\x10\x14\"\x9c\x01\n" +
 	"\aRootKey\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
@@ -8528,7 +8579,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"FormerRoot\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x14\n" +
 	"\x05cross\x18\x02 \x01(\fR\x05cross\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x03R\x05until\"\xf0\x01\n" +
+	"\x05until\x18\x03 \x01(\x03R\x05until\"\xf7\x02\n" +
 	"\x0fRootRotationEnd\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x124\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x1a.skep.model.v1.RootOutcomeR\aoutcome\x12\x1d\n" +
@@ -8539,7 +8590,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"stragglers\x18\x05 \x03(\v2\x1c.skep.model.v1.RootStragglerR\n" +
 	"stragglers\x12\x1f\n" +
 	"\vleft_behind\x18\x06 \x01(\x04R\n" +
-	"leftBehind\"c\n" +
+	"leftBehind\x12\x14\n" +
+	"\x05nodes\x18\a \x01(\x04R\x05nodes\x12\x1a\n" +
+	"\btrusting\x18\b \x01(\x04R\btrusting\x12\x18\n" +
+	"\arenewed\x18\t \x01(\x04R\arenewed\x12\x14\n" +
+	"\x05users\x18\n" +
+	" \x01(\x04R\x05users\x12#\n" +
+	"\rusers_renewed\x18\v \x01(\x04R\fusersRenewed\"c\n" +
 	"\rRootStraggler\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x12\n" +
