@@ -9134,7 +9134,10 @@ type TrialRefusal struct {
 	// What the user can do next. May be empty.
 	Hint string `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
 	// The part of a service that is refused: "ports", "volumes", "image", or empty.
-	Setting       string `protobuf:"bytes,4,opt,name=setting,proto3" json:"setting,omitempty"`
+	Setting string `protobuf:"bytes,4,opt,name=setting,proto3" json:"setting,omitempty"`
+	// The keys that lead from the object to the refused setting in a stack file, such as "deploy", "labels", "traefik.port".
+	// Empty: the field setting names the part.
+	Keys          []string `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9195,6 +9198,13 @@ func (x *TrialRefusal) GetSetting() string {
 		return x.Setting
 	}
 	return ""
+}
+
+func (x *TrialRefusal) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
 }
 
 var File_skep_control_v1_control_proto protoreflect.FileDescriptor
@@ -9873,12 +9883,13 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04spec\x18\x02 \x01(\v2\x17.skep.model.v1.FileSpecR\x04spec\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\rR\x04size\"O\n" +
 	"\x12TryChangesResponse\x129\n" +
-	"\brefusals\x18\x01 \x03(\v2\x1d.skep.control.v1.TrialRefusalR\brefusals\"j\n" +
+	"\brefusals\x18\x01 \x03(\v2\x1d.skep.control.v1.TrialRefusalR\brefusals\"~\n" +
 	"\fTrialRefusal\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\rR\x06change\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\asetting\x18\x04 \x01(\tR\asetting*\x93\x01\n" +
+	"\asetting\x18\x04 \x01(\tR\asetting\x12\x12\n" +
+	"\x04keys\x18\x05 \x03(\tR\x04keys*\x93\x01\n" +
 	"\x11ReservationAction\x12\"\n" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +

@@ -1121,6 +1121,7 @@ type AddLoginRuleResponse struct {
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Ids of the issuer's other rules with the same claims. Their roles still apply.
 	SameClaims    [][]byte `protobuf:"bytes,2,rep,name=same_claims,json=sameClaims,proto3" json:"same_claims,omitempty"`
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1165,6 +1166,13 @@ func (x *AddLoginRuleResponse) GetId() []byte {
 func (x *AddLoginRuleResponse) GetSameClaims() [][]byte {
 	if x != nil {
 		return x.SameClaims
+	}
+	return nil
+}
+
+func (x *AddLoginRuleResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1334,11 +1342,12 @@ const file_skep_control_v1_login_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12,\n" +
-	"\x04rule\x18\x03 \x01(\v2\x18.skep.model.v1.LoginRuleR\x04rule\"G\n" +
+	"\x04rule\x18\x03 \x01(\v2\x18.skep.model.v1.LoginRuleR\x04rule\"c\n" +
 	"\x14AddLoginRuleResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
 	"\vsame_claims\x18\x02 \x03(\fR\n" +
-	"sameClaims\"]\n" +
+	"sameClaims\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"]\n" +
 	"\x16RemoveLoginRuleRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +

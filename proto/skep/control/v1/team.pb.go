@@ -134,8 +134,10 @@ type TeamChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Existing objects that now belong to the team, by kind and name.
-	Adopted       []*TeamObject `protobuf:"bytes,2,rep,name=adopted,proto3" json:"adopted,omitempty"`
-	Warnings      []string      `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Adopted  []*TeamObject `protobuf:"bytes,2,rep,name=adopted,proto3" json:"adopted,omitempty"`
+	Warnings []string      `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Services that no longer belong to the team, by name.
+	Released      []*TeamObject `protobuf:"bytes,4,rep,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,6 +189,13 @@ func (x *TeamChange) GetAdopted() []*TeamObject {
 func (x *TeamChange) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *TeamChange) GetReleased() []*TeamObject {
+	if x != nil {
+		return x.Released
 	}
 	return nil
 }
@@ -421,7 +430,9 @@ func (x *UpdateTeamResponse) GetChange() *TeamChange {
 type ListTeamsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// next_page of the previous response. Empty: the first page.
-	After         []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	After []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	// The caller does not need TeamView.use. Managers of version 0.2 send it anyway.
+	WithoutUse    bool `protobuf:"varint,2,opt,name=without_use,json=withoutUse,proto3" json:"without_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -461,6 +472,13 @@ func (x *ListTeamsRequest) GetAfter() []byte {
 		return x.After
 	}
 	return nil
+}
+
+func (x *ListTeamsRequest) GetWithoutUse() bool {
+	if x != nil {
+		return x.WithoutUse
+	}
+	return false
 }
 
 type ListTeamsResponse struct {
@@ -518,8 +536,11 @@ func (x *ListTeamsResponse) GetNextPage() []byte {
 }
 
 type GetTeamRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Ref   string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	// Only for admins: refuse what RemoveTeam would refuse, or else describe its effect. RemoveTeam has no dry run, because a
+	// leader of version 0.2 would ignore that field and remove the team.
+	TryRemoval    bool `protobuf:"varint,2,opt,name=try_removal,json=tryRemoval,proto3" json:"try_removal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -561,13 +582,22 @@ func (x *GetTeamRequest) GetRef() string {
 	return ""
 }
 
+func (x *GetTeamRequest) GetTryRemoval() bool {
+	if x != nil {
+		return x.TryRemoval
+	}
+	return false
+}
+
 type GetTeamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Team  *TeamView              `protobuf:"bytes,1,opt,name=team,proto3" json:"team,omitempty"`
 	// By kind and name. Of the volumes, only pinned ones.
 	Objects []*TeamObject `protobuf:"bytes,2,rep,name=objects,proto3" json:"objects,omitempty"`
 	// Names of the users with a role in the team. Only admins get them.
-	Users         []string `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
+	Users []string `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
+	// The answer to try_removal. Managers of version 0.2 send none.
+	Removal       *TeamChange `protobuf:"bytes,4,opt,name=removal,proto3" json:"removal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -619,6 +649,13 @@ func (x *GetTeamResponse) GetObjects() []*TeamObject {
 func (x *GetTeamResponse) GetUsers() []string {
 	if x != nil {
 		return x.Users
+	}
+	return nil
+}
+
+func (x *GetTeamResponse) GetRemoval() *TeamChange {
+	if x != nil {
+		return x.Removal
 	}
 	return nil
 }
@@ -730,12 +767,13 @@ const file_skep_control_v1_team_proto_rawDesc = "" +
 	"\n" +
 	"TeamObject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"o\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xa8\x01\n" +
 	"\n" +
 	"TeamChange\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x125\n" +
 	"\aadopted\x18\x02 \x03(\v2\x1b.skep.control.v1.TeamObjectR\aadopted\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"x\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x127\n" +
+	"\breleased\x18\x04 \x03(\v2\x1b.skep.control.v1.TeamObjectR\breleased\"x\n" +
 	"\x11CreateTeamRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12+\n" +
@@ -751,18 +789,23 @@ const file_skep_control_v1_team_proto_rawDesc = "" +
 	"\x04spec\x18\x04 \x01(\v2\x17.skep.model.v1.TeamSpecR\x04spec\x12\x17\n" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"I\n" +
 	"\x12UpdateTeamResponse\x123\n" +
-	"\x06change\x18\x01 \x01(\v2\x1b.skep.control.v1.TeamChangeR\x06change\"(\n" +
+	"\x06change\x18\x01 \x01(\v2\x1b.skep.control.v1.TeamChangeR\x06change\"I\n" +
 	"\x10ListTeamsRequest\x12\x14\n" +
-	"\x05after\x18\x01 \x01(\fR\x05after\"a\n" +
+	"\x05after\x18\x01 \x01(\fR\x05after\x12\x1f\n" +
+	"\vwithout_use\x18\x02 \x01(\bR\n" +
+	"withoutUse\"a\n" +
 	"\x11ListTeamsResponse\x12/\n" +
 	"\x05teams\x18\x01 \x03(\v2\x19.skep.control.v1.TeamViewR\x05teams\x12\x1b\n" +
-	"\tnext_page\x18\x02 \x01(\fR\bnextPage\"\"\n" +
+	"\tnext_page\x18\x02 \x01(\fR\bnextPage\"C\n" +
 	"\x0eGetTeamRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\"\x8d\x01\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x1f\n" +
+	"\vtry_removal\x18\x02 \x01(\bR\n" +
+	"tryRemoval\"\xc4\x01\n" +
 	"\x0fGetTeamResponse\x12-\n" +
 	"\x04team\x18\x01 \x01(\v2\x19.skep.control.v1.TeamViewR\x04team\x125\n" +
 	"\aobjects\x18\x02 \x03(\v2\x1b.skep.control.v1.TeamObjectR\aobjects\x12\x14\n" +
-	"\x05users\x18\x03 \x03(\tR\x05users\"D\n" +
+	"\x05users\x18\x03 \x03(\tR\x05users\x125\n" +
+	"\aremoval\x18\x04 \x01(\v2\x1b.skep.control.v1.TeamChangeR\aremoval\"D\n" +
 	"\x11RemoveTeamRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -805,18 +848,20 @@ var file_skep_control_v1_team_proto_depIdxs = []int32{
 	13, // 0: skep.control.v1.TeamView.team:type_name -> skep.model.v1.Team
 	14, // 1: skep.control.v1.TeamView.use:type_name -> skep.model.v1.TeamAmounts
 	1,  // 2: skep.control.v1.TeamChange.adopted:type_name -> skep.control.v1.TeamObject
-	15, // 3: skep.control.v1.CreateTeamRequest.spec:type_name -> skep.model.v1.TeamSpec
-	2,  // 4: skep.control.v1.CreateTeamResponse.change:type_name -> skep.control.v1.TeamChange
-	15, // 5: skep.control.v1.UpdateTeamRequest.spec:type_name -> skep.model.v1.TeamSpec
-	2,  // 6: skep.control.v1.UpdateTeamResponse.change:type_name -> skep.control.v1.TeamChange
-	0,  // 7: skep.control.v1.ListTeamsResponse.teams:type_name -> skep.control.v1.TeamView
-	0,  // 8: skep.control.v1.GetTeamResponse.team:type_name -> skep.control.v1.TeamView
-	1,  // 9: skep.control.v1.GetTeamResponse.objects:type_name -> skep.control.v1.TeamObject
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	1,  // 3: skep.control.v1.TeamChange.released:type_name -> skep.control.v1.TeamObject
+	15, // 4: skep.control.v1.CreateTeamRequest.spec:type_name -> skep.model.v1.TeamSpec
+	2,  // 5: skep.control.v1.CreateTeamResponse.change:type_name -> skep.control.v1.TeamChange
+	15, // 6: skep.control.v1.UpdateTeamRequest.spec:type_name -> skep.model.v1.TeamSpec
+	2,  // 7: skep.control.v1.UpdateTeamResponse.change:type_name -> skep.control.v1.TeamChange
+	0,  // 8: skep.control.v1.ListTeamsResponse.teams:type_name -> skep.control.v1.TeamView
+	0,  // 9: skep.control.v1.GetTeamResponse.team:type_name -> skep.control.v1.TeamView
+	1,  // 10: skep.control.v1.GetTeamResponse.objects:type_name -> skep.control.v1.TeamObject
+	2,  // 11: skep.control.v1.GetTeamResponse.removal:type_name -> skep.control.v1.TeamChange
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_team_proto_init() }

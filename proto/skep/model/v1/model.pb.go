@@ -5660,7 +5660,9 @@ type Service struct {
 	// runs. An update may be based on any of them. 0: only on the current version. Stored from feature level 3 on.
 	EditedAfter uint64 `protobuf:"varint,41,opt,name=edited_after,json=editedAfter,proto3" json:"edited_after,omitempty"`
 	// What managers have seen in registries of the images that the service uses. Stored from feature level 4 on.
-	ImageProofs   []*ImageProof `protobuf:"bytes,42,rep,name=image_proofs,json=imageProofs,proto3" json:"image_proofs,omitempty"`
+	ImageProofs []*ImageProof `protobuf:"bytes,42,rep,name=image_proofs,json=imageProofs,proto3" json:"image_proofs,omitempty"`
+	// Set when the service loses its team. It has no effect while a team owns the service. Stored from feature level 5 on.
+	WithheldNames *WithheldNames `protobuf:"bytes,43,opt,name=withheld_names,json=withheldNames,proto3" json:"withheld_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5828,6 +5830,78 @@ func (x *Service) GetImageProofs() []*ImageProof {
 	return nil
 }
 
+func (x *Service) GetWithheldNames() *WithheldNames {
+	if x != nil {
+		return x.WithheldNames
+	}
+	return nil
+}
+
+// WithheldNames are the names of a service that its former team was not allowed to publish. They stay out of certificates, and
+// resolve only in the networks that the team owned.
+type WithheldNames struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In lower case, sorted.
+	Aliases []string `protobuf:"bytes,1,rep,name=aliases,proto3" json:"aliases,omitempty"`
+	// Values of ContainerSpec.hostname with their placeholders, in lower case, sorted.
+	Hostnames []string `protobuf:"bytes,2,rep,name=hostnames,proto3" json:"hostnames,omitempty"`
+	// Ids of the service's networks that the team owned.
+	OwnNetworks   [][]byte `protobuf:"bytes,3,rep,name=own_networks,json=ownNetworks,proto3" json:"own_networks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WithheldNames) Reset() {
+	*x = WithheldNames{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WithheldNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WithheldNames) ProtoMessage() {}
+
+func (x *WithheldNames) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
+func (*WithheldNames) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *WithheldNames) GetAliases() []string {
+	if x != nil {
+		return x.Aliases
+	}
+	return nil
+}
+
+func (x *WithheldNames) GetHostnames() []string {
+	if x != nil {
+		return x.Hostnames
+	}
+	return nil
+}
+
+func (x *WithheldNames) GetOwnNetworks() [][]byte {
+	if x != nil {
+		return x.OwnNetworks
+	}
+	return nil
+}
+
 // RegistryAuth contains the credentials for one registry: a user name and password, or
 // one of the two tokens.
 type RegistryAuth struct {
@@ -5847,7 +5921,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +5933,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5946,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -5940,7 +6014,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5952,7 +6026,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6039,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6117,7 +6191,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6129,7 +6203,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6142,7 +6216,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -6176,7 +6250,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6188,7 +6262,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6201,7 +6275,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -6220,7 +6294,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6232,7 +6306,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6245,7 +6319,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -6272,7 +6346,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6358,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6371,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6378,7 +6452,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6390,7 +6464,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6403,7 +6477,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6455,7 +6529,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6467,7 +6541,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6480,7 +6554,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6534,7 +6608,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6620,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6559,7 +6633,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6631,7 +6705,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6643,7 +6717,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,7 +6730,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -6755,7 +6829,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6767,7 +6841,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6780,7 +6854,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -6813,7 +6887,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6899,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6912,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -6895,7 +6969,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6907,7 +6981,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6920,7 +6994,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -6999,7 +7073,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7085,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7098,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -7226,7 +7300,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7312,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7325,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -7286,7 +7360,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7372,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7311,7 +7385,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Ulimit) GetName() string {
@@ -7376,7 +7450,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7388,7 +7462,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7401,7 +7475,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7566,7 +7640,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7652,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7665,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Task) GetId() []byte {
@@ -7752,7 +7826,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7764,7 +7838,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7777,7 +7851,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -7842,7 +7916,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7854,7 +7928,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7867,7 +7941,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -7961,7 +8035,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7973,7 +8047,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7986,7 +8060,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8044,7 +8118,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8130,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8143,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Grant) GetTeam() string {
@@ -8133,7 +8207,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8219,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8232,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -8314,7 +8388,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8326,7 +8400,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8413,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8814,7 +8888,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x99\a\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xde\a\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -8835,10 +8909,15 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x10released_volumes\x18\" \x03(\v2+.skep.model.v1.Service.ReleasedVolumesEntryR\x0freleasedVolumes\x12'\n" +
 	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x12!\n" +
 	"\fedited_after\x18) \x01(\x04R\veditedAfter\x12<\n" +
-	"\fimage_proofs\x18* \x03(\v2\x19.skep.model.v1.ImageProofR\vimageProofs\x1aB\n" +
+	"\fimage_proofs\x18* \x03(\v2\x19.skep.model.v1.ImageProofR\vimageProofs\x12C\n" +
+	"\x0ewithheld_names\x18+ \x01(\v2\x1c.skep.model.v1.WithheldNamesR\rwithheldNames\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"\xb0\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"j\n" +
+	"\rWithheldNames\x12\x18\n" +
+	"\aaliases\x18\x01 \x03(\tR\aaliases\x12\x1c\n" +
+	"\thostnames\x18\x02 \x03(\tR\thostnames\x12!\n" +
+	"\fown_networks\x18\x03 \x03(\fR\vownNetworks\"\xb0\x01\n" +
 	"\fRegistryAuth\x12\x1a\n" +
 	"\bregistry\x18\x01 \x01(\tR\bregistry\x12\x1a\n" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
@@ -9267,7 +9346,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -9335,66 +9414,67 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*NetworkSpec)(nil),          // 63: skep.model.v1.NetworkSpec
 	(*Attachment)(nil),           // 64: skep.model.v1.Attachment
 	(*Service)(nil),              // 65: skep.model.v1.Service
-	(*RegistryAuth)(nil),         // 66: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 67: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 68: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 69: skep.model.v1.Replicated
-	(*Global)(nil),               // 70: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 71: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 72: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 73: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 74: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 75: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 76: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 77: skep.model.v1.Limits
-	(*Placement)(nil),            // 78: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 79: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 80: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 81: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 82: skep.model.v1.Mount
-	(*Task)(nil),                 // 83: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 84: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 85: skep.model.v1.User
-	(*Login)(nil),                // 86: skep.model.v1.Login
-	(*Grant)(nil),                // 87: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 88: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 89: skep.model.v1.TokenUse
-	nil,                          // 90: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 91: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 92: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 93: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 94: skep.model.v1.Resources.GenericEntry
-	nil,                          // 95: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 96: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 97: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 98: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 99: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 100: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 101: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 102: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 103: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 104: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 105: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 106: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 107: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 108: skep.model.v1.ServiceCA
-	(WitnessMode)(0),             // 109: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 110: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 111: skep.model.v1.ServiceCertSettings
-	(*FileRotation)(nil),         // 112: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 113: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 114: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 115: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 116: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 117: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 118: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 119: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 120: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 121: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 122: skep.model.v1.Device
-	(BindRecursion)(0),           // 123: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 124: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 125: skep.model.v1.SlotMemory
+	(*WithheldNames)(nil),        // 66: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 67: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 68: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 69: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 70: skep.model.v1.Replicated
+	(*Global)(nil),               // 71: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 72: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 73: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 74: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 75: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 76: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 77: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 78: skep.model.v1.Limits
+	(*Placement)(nil),            // 79: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 80: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 81: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 82: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 83: skep.model.v1.Mount
+	(*Task)(nil),                 // 84: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 85: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 86: skep.model.v1.User
+	(*Login)(nil),                // 87: skep.model.v1.Login
+	(*Grant)(nil),                // 88: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 89: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 90: skep.model.v1.TokenUse
+	nil,                          // 91: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 92: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 93: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 94: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 95: skep.model.v1.Resources.GenericEntry
+	nil,                          // 96: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 97: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 98: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 99: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 100: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 101: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 102: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 103: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 104: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 105: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 106: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 107: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 108: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 109: skep.model.v1.ServiceCA
+	(WitnessMode)(0),             // 110: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 111: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 112: skep.model.v1.ServiceCertSettings
+	(*FileRotation)(nil),         // 113: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 114: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 115: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 116: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 117: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 118: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 119: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 120: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 121: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 122: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 123: skep.model.v1.Device
+	(BindRecursion)(0),           // 124: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 125: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 126: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	29,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -9404,22 +9484,22 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	36,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	32,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	34,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	106, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	107, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	31,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	107, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	108, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	108, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	109, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
 	33,  // 11: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 12: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 13: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	33,  // 14: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
 	47,  // 15: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	90,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	91,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	38,  // 17: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 18: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	109, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	110, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	110, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	111, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 21: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	111, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	112, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 23: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 24: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	43,  // 25: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -9445,15 +9525,15 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	56,  // 45: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
 	49,  // 46: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 47: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	91,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	92,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 49: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 50: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
 	53,  // 51: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	92,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	93,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	93,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	94,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
 	52,  // 54: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
 	25,  // 55: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	94,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	95,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
 	10,  // 57: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
 	12,  // 58: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
 	55,  // 59: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
@@ -9464,87 +9544,88 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	29,  // 64: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
 	14,  // 65: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
 	60,  // 66: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	112, // 67: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	95,  // 68: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	113, // 67: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	96,  // 68: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
 	29,  // 69: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
 	63,  // 70: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	96,  // 71: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	97,  // 72: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	97,  // 71: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	98,  // 72: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
 	29,  // 73: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	67,  // 74: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	73,  // 75: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	66,  // 76: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	68,  // 74: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	74,  // 75: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	67,  // 76: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
 	64,  // 77: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	113, // 78: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	114, // 79: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	98,  // 80: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	115, // 81: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	99,  // 82: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	69,  // 83: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	70,  // 84: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	116, // 85: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	117, // 86: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	71,  // 87: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	71,  // 88: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	72,  // 89: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 90: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	68,  // 91: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	118, // 92: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 93: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 94: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 95: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 96: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 97: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 98: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	29,  // 99: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	75,  // 100: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	79,  // 101: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	53,  // 102: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	77,  // 103: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	78,  // 104: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	76,  // 105: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	68,  // 106: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	61,  // 107: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	61,  // 108: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	119, // 109: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	120, // 110: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	100, // 111: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	82,  // 112: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	101, // 113: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	81,  // 114: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	80,  // 115: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	121, // 116: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	122, // 117: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 118: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 119: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	102, // 120: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	103, // 121: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	123, // 122: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	24,  // 123: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	84,  // 124: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	64,  // 125: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	124, // 126: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	125, // 127: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 128: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	29,  // 129: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 130: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	56,  // 131: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	56,  // 132: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	87,  // 133: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	86,  // 134: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	104, // 135: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 136: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	29,  // 137: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 138: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	105, // 139: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	89,  // 140: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 141: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 142: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	143, // [143:143] is the sub-list for method output_type
-	143, // [143:143] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	114, // 78: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	115, // 79: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	99,  // 80: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	116, // 81: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	66,  // 82: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	100, // 83: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	70,  // 84: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	71,  // 85: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	117, // 86: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	118, // 87: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	72,  // 88: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	72,  // 89: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	73,  // 90: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 91: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	69,  // 92: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	119, // 93: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 94: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 95: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 96: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 97: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 98: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 99: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	29,  // 100: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	76,  // 101: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	80,  // 102: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	53,  // 103: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	78,  // 104: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	79,  // 105: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	77,  // 106: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	69,  // 107: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	61,  // 108: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	61,  // 109: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	120, // 110: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	121, // 111: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	101, // 112: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	83,  // 113: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	102, // 114: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	82,  // 115: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	81,  // 116: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	122, // 117: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	123, // 118: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 119: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 120: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	103, // 121: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	104, // 122: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	124, // 123: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	24,  // 124: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	85,  // 125: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	64,  // 126: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	125, // 127: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	126, // 128: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 129: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	29,  // 130: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 131: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	56,  // 132: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	56,  // 133: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	88,  // 134: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	87,  // 135: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	105, // 136: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 137: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	29,  // 138: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 139: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	106, // 140: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	90,  // 141: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 142: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 143: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	144, // [144:144] is the sub-list for method output_type
+	144, // [144:144] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9566,22 +9647,22 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[32].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[38].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[39].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[48].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[55].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[57].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[49].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[56].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      29,
-			NumMessages:   77,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
