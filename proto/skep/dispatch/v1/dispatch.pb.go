@@ -65,6 +65,8 @@ const (
 	StreamKind_STREAM_KIND_READ_REPORT StreamKind = 16
 	// skep.workload.v1.ListCertificatesRequest, answered by one ListCertificatesResponse.
 	StreamKind_STREAM_KIND_LIST_CERTIFICATES StreamKind = 17
+	// MeasureDiskRequest, answered by one MeasureDiskResponse.
+	StreamKind_STREAM_KIND_MEASURE_DISK StreamKind = 18
 )
 
 // Enum value maps for StreamKind.
@@ -88,6 +90,7 @@ var (
 		15: "STREAM_KIND_LOAD_IMAGE",
 		16: "STREAM_KIND_READ_REPORT",
 		17: "STREAM_KIND_LIST_CERTIFICATES",
+		18: "STREAM_KIND_MEASURE_DISK",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -108,6 +111,7 @@ var (
 		"STREAM_KIND_LOAD_IMAGE":        15,
 		"STREAM_KIND_READ_REPORT":       16,
 		"STREAM_KIND_LIST_CERTIFICATES": 17,
+		"STREAM_KIND_MEASURE_DISK":      18,
 	}
 )
 
@@ -3082,7 +3086,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x8d\x04\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xab\x04\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3103,7 +3107,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x17STREAM_KIND_SAVE_BACKUP\x10\x0e\x12\x1a\n" +
 	"\x16STREAM_KIND_LOAD_IMAGE\x10\x0f\x12\x1b\n" +
 	"\x17STREAM_KIND_READ_REPORT\x10\x10\x12!\n" +
-	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11*\x8b\x02\n" +
+	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11\x12\x1c\n" +
+	"\x18STREAM_KIND_MEASURE_DISK\x10\x12*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
