@@ -330,9 +330,9 @@ type JobStatus struct {
 	LastCompleted *JobRun `protobuf:"bytes,5,opt,name=last_completed,json=lastCompleted,proto3" json:"last_completed,omitempty"`
 	// When the job got its cron expression and time zone. Earlier times are not missed runs. 0: before feature level 5.
 	ScheduledSince int64 `protobuf:"varint,6,opt,name=scheduled_since,json=scheduledSince,proto3" json:"scheduled_since,omitempty"`
-	// Names of volumes whose pin the job followed when that pin ended. A task that mounts one of them waits while
-	// the volume has no pin. Sorted. From feature level 5.
-	AwaitedPins   []string `protobuf:"bytes,7,rep,name=awaited_pins,json=awaitedPins,proto3" json:"awaited_pins,omitempty"`
+	// Names of the job's volumes that are pinned, or were. A task waits while one of its volumes has lost the pin.
+	// Sorted. Only the reconcile loop writes them. From feature level 5.
+	RequiredPins  []string `protobuf:"bytes,7,rep,name=required_pins,json=requiredPins,proto3" json:"required_pins,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -409,9 +409,9 @@ func (x *JobStatus) GetScheduledSince() int64 {
 	return 0
 }
 
-func (x *JobStatus) GetAwaitedPins() []string {
+func (x *JobStatus) GetRequiredPins() []string {
 	if x != nil {
-		return x.AwaitedPins
+		return x.RequiredPins
 	}
 	return nil
 }
@@ -555,7 +555,7 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\btimezone\x18\x02 \x01(\tR\btimezone\x128\n" +
 	"\aoverlap\x18\x03 \x01(\x0e2\x1e.skep.model.v1.ScheduleOverlapR\aoverlap\x12\x1a\n" +
 	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xaf\x02\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xb1\x02\n" +
 	"\tJobStatus\x12)\n" +
 	"\x04runs\x18\x01 \x03(\v2\x15.skep.model.v1.JobRunR\x04runs\x12'\n" +
 	"\x0fscheduled_until\x18\x02 \x01(\x03R\x0escheduledUntil\x12\x1d\n" +
@@ -563,8 +563,8 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"skipped_at\x18\x03 \x01(\x03R\tskippedAt\x12%\n" +
 	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\x12<\n" +
 	"\x0elast_completed\x18\x05 \x01(\v2\x15.skep.model.v1.JobRunR\rlastCompleted\x12'\n" +
-	"\x0fscheduled_since\x18\x06 \x01(\x03R\x0escheduledSince\x12!\n" +
-	"\fawaited_pins\x18\a \x03(\tR\vawaitedPins\"\xbe\x02\n" +
+	"\x0fscheduled_since\x18\x06 \x01(\x03R\x0escheduledSince\x12#\n" +
+	"\rrequired_pins\x18\a \x03(\tR\frequiredPins\"\xbe\x02\n" +
 	"\x06JobRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
