@@ -96,9 +96,22 @@ type teamCallKey struct{}
 func (c *call) context(ctx context.Context) context.Context {
 	// The methods for every user concern only the user's own certificate, the managers and the roots.
 	if IsTeamRole(c.caller.UserRole) && c.method.policy.GetNeeds() != rpcv1.Need_NEED_BELONG {
-		ctx = context.WithValue(ctx, teamCallKey{}, c)
+		ctx = WithTeams(context.WithValue(ctx, teamCallKey{}, c), c.permittedTeams())
 	}
 	return WithCaller(ctx, c.caller)
+}
+
+type teamsKey struct{}
+
+// WithTeams returns a context for which [TeamsOf] returns names. It grants nothing.
+func WithTeams(ctx context.Context, names []string) context.Context {
+	return context.WithValue(ctx, teamsKey{}, names)
+}
+
+// TeamsOf returns the names of the teams for which a call acts, or nil for a call with a role in the whole swarm.
+func TeamsOf(ctx context.Context) []string {
+	names, _ := ctx.Value(teamsKey{}).([]string)
+	return names
 }
 
 // MayOperate reports whether the caller may change services, in the whole swarm or in one of its teams.
