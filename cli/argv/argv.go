@@ -134,6 +134,9 @@ func (p *parser) parseWord(token string) error {
 	return p.unknownCommand(token)
 }
 
+// removing has the commands that remove or end something. A user who follows a wrong guess must lose nothing, so no hint proposes them.
+var removing = []string{"demote", "disallow", "down", "fence", "kill", "leave", "logout", "prune", "reject", "remove", "revoke", "rm", "uninstall", "unpin"}
+
 func (p *parser) unknownCommand(token string) error {
 	var names []string
 	for _, c := range p.subcommands {
@@ -142,7 +145,7 @@ func (p *parser) unknownCommand(token string) error {
 		}
 	}
 	err := iostreams.UsageError("there is no command %q", strings.Join(append(slices.Clone(p.path), token), " "))
-	if near, ok := nearest(token, names); ok {
+	if near, ok := nearest(token, names); ok && !slices.Contains(removing, near) {
 		return iostreams.WithHint(err, "did you mean \""+strings.Join(append(slices.Clone(p.path), near), " ")+"\"?")
 	}
 	return iostreams.WithHint(err, "\"ctl "+strings.Join(append(slices.Clone(p.path), "--help"), " ")+"\" lists the commands")
