@@ -66,6 +66,16 @@ func Complete(spec *modelv1.NetworkSpec) (*modelv1.NetworkSpec, []netip.Prefix, 
 	return spec, subnets, f.Err(strings.TrimSpace("network " + spec.GetName()))
 }
 
+const dockerMTUOption, shortMTUOption = "com.docker.network.driver.mtu", "mtu"
+
+// IsMTUOption reports whether an option of a network sets the size of packets in Docker.
+func IsMTUOption(key string) bool { return key == dockerMTUOption || key == shortMTUOption }
+
+// HasOption reports whether networks have an option with the key.
+func HasOption(key string) bool {
+	return key == clusterspec.MetadataOption || key == clusterspec.TeamsOption || key == clusterspec.EncryptedOption
+}
+
 // validateNetworkOption checks an option of a network and normalises its value.
 func validateNetworkOption(f *faults.List, spec *modelv1.NetworkSpec, key string) {
 	value := spec.GetOptions()[key]
@@ -79,8 +89,8 @@ func validateNetworkOption(f *faults.List, spec *modelv1.NetworkSpec, key string
 		f.Check(clusterspec.ConnectsTeams(spec), "option %q: want teams=connect", text)
 	case clusterspec.EncryptedOption:
 		f.Check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
-	case "com.docker.network.driver.mtu", "mtu":
-		f.Check(false, "option %q: the size of packets is a setting of the swarm, not of a network: ctl swarm update --data-path-mtu", text)
+	case dockerMTUOption, shortMTUOption:
+		f.Check(false, "option %q: the size of packets is a setting of the swarm, not of a network; leave the option out, and if the hosts need it, run: ctl swarm update --data-path-mtu", text)
 	default:
 		f.Check(false, "option %q: not supported by this version", text)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/networkspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -78,7 +79,7 @@ func (t *translator) stackNetworks() {
 		n := t.project.Networks[key]
 		out := Network{Path: Path{"networks", key}, External: bool(n.External), Spec: &modelv1.NetworkSpec{Name: t.networkName(n, key)}}
 		if !out.External {
-			out.Spec.Labels, out.Spec.Options = t.labels(n.Labels), n.DriverOpts
+			out.Spec.Labels, out.Spec.Options = t.labels(n.Labels), t.networkOptions(out.Path.With("driver_opts"), n.DriverOpts)
 			out.Spec.Internal, out.Spec.Attachable, out.Spec.Ipv6 = n.Internal, n.Attachable, valueOr(n.EnableIPv6, false)
 			for _, pool := range n.Ipam.Config {
 				if pool != nil && pool.Subnet != "" && !isIPv6(pool.Subnet) {
@@ -88,6 +89,23 @@ func (t *translator) stackNetworks() {
 		}
 		t.out.Networks = append(t.out.Networks, out)
 	}
+}
+
+// networkOptions returns the options that networks have here, and reports the others. The managers check the values.
+func (t *translator) networkOptions(at Path, options map[string]string) map[string]string {
+	out := maps.Clone(options)
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		switch {
+		case networkspec.HasOption(key):
+			continue
+		case networkspec.IsMTUOption(key):
+			t.warn(at.With(key), "ignored: the size of packets follows from the links of the hosts; to set it for all networks: ctl swarm update --data-path-mtu BYTES")
+		default:
+			t.unsupported(at.With(key), "networks have no such option")
+		}
+		delete(out, key)
+	}
+	return out
 }
 
 // checkNetwork checks the declaration of a network.

@@ -327,3 +327,15 @@ func TestTheRestartOfADependencyHasNoEffect(t *testing.T) {
 		t.Errorf("warnings %v, want one about the restart with db", w)
 	}
 }
+
+func TestTheMTUOfANetworkIsLeftOutAndOtherUnknownOptionsCanBe(t *testing.T) {
+	t.Parallel()
+	p := web(func(*types.ServiceConfig) {})
+	p.Networks = types.Networks{"default": {DriverOpts: types.Options{"com.docker.network.driver.mtu": "1400", "vxlanid": "7", "encrypted": ""}}}
+	if got := translate(p); len(got.Warnings) != 1 || len(got.Faults) != 1 || !got.Faults[0].Ignorable {
+		t.Errorf("faults %v, warnings %v; want a warning for the MTU, and one fault that can be ignored", got.Faults, got.Warnings)
+	}
+	if got := translate(p, "networks.default.driver_opts"); len(got.Faults) > 0 || len(got.Networks[0].Spec.GetOptions()) != 1 {
+		t.Errorf("faults %v, network %v; want only the option encrypted", got.Faults, got.Networks[0].Spec)
+	}
+}
