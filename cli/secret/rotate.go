@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/progress"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
@@ -27,7 +28,7 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 		Description: fmt.Sprintf("The new data comes from the file, or from standard input. It becomes the next version of the %s, and a rolling update of each service "+
 			"that uses the %s replaces the tasks. The name changes to the next version when all services have it. If the update of a service fails, all of them return to the former "+
 			"version. If the command is interrupted, the managers continue.", n.name, n.name),
-		Flags: converge.Flags(),
+		Flags: append(converge.Flags(), &cli.BoolFlag{Name: "if-changed", Usage: "change nothing if the " + n.name + " has this data already"}),
 		Before: func(c *cli.Context) error {
 			if err := n.requireObject(c); err != nil {
 				return err
@@ -44,6 +45,11 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			api.Waiting("the swarm to accept the %s", n.name)
+			if c.Bool("if-changed") {
+				if same, err := n.reportUnchanged(ctx, c, api, data); same || err != nil {
+					return n.explainOldManager(err)
+				}
+			}
 			next, users, err := n.rotate(ctx, api, ref, data)
 			if err != nil {
 				return n.explainOldManager(err)
@@ -55,6 +61,48 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 			return r.follow(ctx, c, users)
 		}),
 	}
+}
+
+// reportUnchanged prints the id of the present version if that has the data and no rotation is replacing it. It needs no new
+// field of the request to rotate, which an older leader would ignore.
+func (n noun) reportUnchanged(ctx context.Context, c *cli.Context, api *conn.Conn, data []byte) (bool, error) {
+	for try := 1; ; try++ {
+		v, err := n.get(ctx, api, c.Args().First())
+		if err != nil || len(data) == 0 || isChanging(v.file) { // the leader refuses such a rotation with the reason
+			return false, err
+		}
+		same, err := n.hasData(ctx, api, v.file, data)
+		if conn.RetriesConflict(err, try) {
+			continue
+		}
+		if !same {
+			return false, err
+		}
+		if !c.Bool("quiet") {
+			api.Streams().Info("%s %s has this data already, nothing was changed", n.name, v.file.GetSpec().GetName())
+		}
+		return true, api.Streams().Println("%s", formatter.ID(v.file.GetId()))
+	}
+}
+
+// isChanging reports whether f is a version that is gaining the name, is losing it or has lost it.
+func isChanging(f *modelv1.File) bool {
+	return f.GetRemoving() || len(f.GetReplaces()) > 0 || f.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING
+}
+
+// secretHasData lets the leader compare the data in an update that keeps the labels, because no user can read a secret.
+func secretHasData(ctx context.Context, api *conn.Conn, f *modelv1.File, data []byte) (bool, error) {
+	_, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{
+		RequestId: conn.RequestID(), Ref: formatter.ID(f.GetId()), Version: f.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: f.GetSpec().GetLabels()}, SameData: data,
+	})
+	if errdefs.IsInvalidArgument(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func configHasData(_ context.Context, _ *conn.Conn, f *modelv1.File, data []byte) (bool, error) {
+	return bytes.Equal(f.GetData(), data), nil
 }
 
 // newData returns the bytes of the file. Without a file, it reads standard input, and asks twice for the

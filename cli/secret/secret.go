@@ -37,6 +37,8 @@ type noun struct {
 	get          func(ctx context.Context, api *conn.Conn, ref string) (view, error)
 	// rotate starts a rotation and returns the id of the next version.
 	rotate func(ctx context.Context, api *conn.Conn, ref string, data []byte) (id []byte, users []*controlv1.FileUser, err error)
+	// hasData reports whether f, a result of get, has this data, which is not empty.
+	hasData func(ctx context.Context, api *conn.Conn, f *modelv1.File, data []byte) (bool, error)
 	// update replaces the labels of the version of f.
 	update func(ctx context.Context, api *conn.Conn, f *modelv1.File, labels map[string]string) error
 	remove func(ctx context.Context, api *conn.Conn, ref string) (warnings []string, err error)
@@ -56,6 +58,7 @@ var secrets = noun{
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RotateSecret, &controlv1.RotateSecretRequest{RequestId: conn.RequestID(), Ref: ref, Data: data})
 		return resp.GetId(), resp.GetUsers(), err
 	},
+	hasData: secretHasData,
 	update: func(ctx context.Context, api *conn.Conn, f *modelv1.File, labels map[string]string) error {
 		_, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{
 			RequestId: conn.RequestID(), Ref: formatter.ID(f.GetId()), Version: f.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: labels},
@@ -82,6 +85,7 @@ var configs = noun{
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RotateConfig, &controlv1.RotateConfigRequest{RequestId: conn.RequestID(), Ref: ref, Data: data})
 		return resp.GetId(), resp.GetUsers(), err
 	},
+	hasData: configHasData,
 	update: func(ctx context.Context, api *conn.Conn, f *modelv1.File, labels map[string]string) error {
 		_, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateConfig, &controlv1.UpdateConfigRequest{
 			RequestId: conn.RequestID(), Ref: formatter.ID(f.GetId()), Version: f.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: labels},
