@@ -38,6 +38,7 @@ func (d *deployment) try(ctx context.Context, actions []action) error {
 		}
 		// The leader repeats the checks of ctl, except for that of volumes.
 		if f := tried[r.GetChange()].faultOf(r); !hasFault(known, f.Path) || r.GetSetting() == "volumes" {
+			f.Path = f.Path.With(r.GetKeys()...)
 			d.Faults = append(d.Faults, f)
 		}
 	}

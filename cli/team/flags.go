@@ -56,7 +56,7 @@ func listFlag(name, usage, unset string) cli.Flag {
 func settingFlags(defaults *modelv1.TeamSpec) []cli.Flag {
 	flags := []cli.Flag{
 		listFlag("stack", "also give the team the names of the stack `NAME`", ""),
-		listFlag("allow", "add the exception `KIND=VALUE`; KIND is bind, cap, device, host, identity, log-driver, network, node-port, port, resource, sysctl, ulimit, userns or volume", ""),
+		listFlag("allow", "add the exception `KIND=VALUE`; KIND is bind, cap, device, host, identity, label, log-driver, middleware, network, node-port, port, resource, sysctl, ulimit, userns or volume", ""),
 		listFlag("constraint", "keep tasks and volumes on the nodes that satisfy `CONSTRAINT`", strings.Join(defaults.GetConstraints(), ", ")),
 	}
 	addLimit := func(name, usage, unset string) {

@@ -26,7 +26,9 @@ const (
 	AllowDevice     AllowKind = "device"
 	AllowHost       AllowKind = "host"
 	AllowIdentity   AllowKind = "identity"
+	AllowLabel      AllowKind = "label"
 	AllowLogDriver  AllowKind = "log-driver"
+	AllowMiddleware AllowKind = "middleware"
 	AllowNetwork    AllowKind = "network"
 	AllowNodePort   AllowKind = "node-port"
 	AllowPort       AllowKind = "port"
@@ -49,7 +51,9 @@ var allowKinds = map[AllowKind]struct {
 	AllowDevice:     {"a path or the name of a CDI device", matching(`^\S+$`)},
 	AllowHost:       {"a host name, or *.DOMAIN", func(v string) string { return matching(`^(\*\.)?` + hostName + `$`)(strings.ToLower(v)) }},
 	AllowIdentity:   {"expiry", matching(`^expiry$`)},
+	AllowLabel:      {"the whole key of a label below traefik.http.routers, .services or .middlewares", normalLabel},
 	AllowLogDriver:  {"journald", matching(`^journald$`)},
+	AllowMiddleware: {"the name of a middleware of Traefik", normalMiddleware},
 	AllowNetwork:    {"the name of a network that an operator creates", normalNetwork},
 	AllowNodePort:   {"PORT or FIRST-LAST", normalPorts},
 	AllowPort:       {"PORT or FIRST-LAST", normalPorts},

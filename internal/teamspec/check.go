@@ -20,12 +20,27 @@ type Check struct {
 	object      string
 	networkName func(id []byte) string
 
-	violations []string
-	// flags are those of "ctl team update" that permit violations. Not each violation has one.
-	flags []string
+	violations []violation
 	// needed has the values in the flags for limits.
 	needed map[string]int64
 }
+
+// A violation is one broken rule.
+type violation struct {
+	// what is the part of a sentence that names the setting.
+	what string
+	// flag is that of "ctl team update" which permits the setting. Empty: no admin can allow it, and the user must change it at its place.
+	flag string
+	at   place
+}
+
+// A place has the keys that lead from an object to one of its settings in a stack file. Nil means the object itself.
+type place []string
+
+// at returns the place with the keys between the dots.
+func at(keys string) place { return strings.Split(keys, ".") }
+
+func (p place) with(key string) place { return append(slices.Clip(p), key) }
 
 // NewCheck begins the check of the object with a name. networkName returns "" for a network that does not exist; only
 // templates need it.
@@ -44,12 +59,12 @@ func (c *Check) Settings(messages ...proto.Message) {
 
 func (c *Check) walk(m protoreflect.Message) {
 	rule, fields := fieldRules[m.Descriptor().Name()], m.Descriptor().Fields()
-	c.require(len(m.GetUnknown()) == 0, "a setting that this version does not know")
+	c.require(nil, len(m.GetUnknown()) == 0, "a setting that this version does not know")
 	for i := range fields.Len() { // Range has no fixed order
 		switch f := fields.Get(i); {
 		case !m.Has(f):
 		case !rule.opens(f.Name()):
-			c.require(false, "the setting %s", strings.ReplaceAll(string(f.Name()), "_", " "))
+			c.require(refusedPlaces[f.Name()], false, "the setting %s", strings.ReplaceAll(string(f.Name()), "_", " "))
 		case f.IsMap() || f.Message() == nil:
 		case f.IsList():
 			for list, j := m.Get(f).List(), 0; j < list.Len(); j++ {
@@ -65,9 +80,9 @@ func (c *Check) walk(m protoreflect.Message) {
 }
 
 // require records a violation that no admin can allow, unless ok is true.
-func (c *Check) require(ok bool, format string, args ...any) {
+func (c *Check) require(p place, ok bool, format string, args ...any) {
 	if !ok {
-		c.add(fmt.Sprintf(format, args...), "")
+		c.add(violation{what: fmt.Sprintf(format, args...), at: p})
 	}
 }
 
@@ -79,21 +94,18 @@ func (c *Check) requireAllowed(kind AllowKind, value, what string) {
 	entry := string(kind) + "=" + value
 	switch normal, _ := ParseAllowance(entry); {
 	case normal != entry:
-		c.add(what, "")
+		c.add(violation{what: what})
 	case strings.ContainsAny(entry, " *()[]"):
-		c.add(what, "--allow '"+entry+"'")
+		c.add(violation{what: what, flag: "--allow '" + entry + "'"})
 	default:
-		c.add(what, "--allow "+entry)
+		c.add(violation{what: what, flag: "--allow " + entry})
 	}
 }
 
-func (c *Check) add(what, flag string) {
-	if len(c.violations) == maxViolations || slices.Contains(c.violations, what) {
-		return
-	}
-	c.violations = append(c.violations, what)
-	if flag != "" {
-		c.flags = append(c.flags, flag)
+func (c *Check) add(v violation) {
+	same := func(other violation) bool { return other.what == v.what && slices.Equal(other.at, v.at) }
+	if len(c.violations) < maxViolations && !slices.ContainsFunc(c.violations, same) {
+		c.violations = append(c.violations, v)
 	}
 }
 
@@ -101,22 +113,62 @@ func (c *Check) add(what, flag string) {
 func (c *Check) Failed() bool { return len(c.violations) > 0 }
 
 // Violations returns what the team may not use, as a part of a sentence.
-func (c *Check) Violations() string { return strings.Join(c.violations, "; ") }
+func (c *Check) Violations() string {
+	var texts []string
+	for _, v := range c.violations {
+		if !slices.Contains(texts, v.what) {
+			texts = append(texts, v.what)
+		}
+	}
+	return strings.Join(texts, "; ")
+}
 
 // Flags returns the flags of "ctl team" that permit violations, quoted for a shell.
-func (c *Check) Flags() []string { return c.flags }
+func (c *Check) Flags() (flags []string) {
+	for _, v := range c.violations {
+		if v.flag != "" {
+			flags = append(flags, v.flag)
+		}
+	}
+	return flags
+}
 
 // Text names all broken rules.
 func (c *Check) Text() string { return "team " + c.team.GetName() + " may not use " + c.Violations() }
 
 // Hint returns the command by which an admin allows the settings.
 func (c *Check) Hint() string {
-	command := "ctl team update " + strings.Join(c.flags, " ") + " " + c.team.GetName()
-	switch {
-	case len(c.flags) == 0:
+	flags := c.Flags()
+	command := "ctl team update " + strings.Join(flags, " ") + " " + c.team.GetName()
+	switch len(flags) {
+	case 0:
 		return "change the settings: an admin cannot allow them for a team"
-	case len(c.flags) == len(c.violations):
+	case len(c.violations):
 		return "an admin can allow it: " + command
 	}
 	return "an admin can allow only a part, so change the rest: " + command
+}
+
+// A Part has the broken rules that one step ends: a command of an admin, or the change of one setting.
+type Part struct {
+	Text, Hint string
+	// Keys lead from the object to the setting in a stack file. Nil means the object itself.
+	Keys []string
+}
+
+// Parts returns one part for all that an admin can allow, and then one for each setting that the user must change.
+func (c *Check) Parts() (parts []Part) {
+	allowable := Check{team: c.team}
+	for _, v := range c.violations {
+		if v.flag != "" {
+			allowable.add(v)
+			continue
+		}
+		single := Check{team: c.team, violations: []violation{v}}
+		parts = append(parts, Part{Text: single.Text(), Hint: "change or remove this setting: an admin cannot allow it", Keys: v.at})
+	}
+	if allowable.Failed() {
+		parts = slices.Insert(parts, 0, Part{Text: allowable.Text(), Hint: allowable.Hint()})
+	}
+	return parts
 }

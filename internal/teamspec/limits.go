@@ -73,7 +73,7 @@ func (c *Check) NextVersion(after Use) {
 
 func (c *Check) addLimit(l Limit, needed int64, what string) {
 	c.needed[l.Flag] = needed
-	c.add(what, l.flagWith(needed))
+	c.add(violation{what: what, flag: l.flagWith(needed)})
 }
 
 func (l Limit) flagWith(value int64) string { return "--" + l.Flag + " " + l.Format(value) }
@@ -87,8 +87,8 @@ func UnifyLimits(checks []*Check) {
 			highest[c.team.GetName()] = max(highest[c.team.GetName()], c.needed[l.Flag])
 		}
 		for _, c := range checks {
-			if i := slices.Index(c.flags, l.flagWith(c.needed[l.Flag])); i >= 0 {
-				c.flags[i] = l.flagWith(highest[c.team.GetName()])
+			if i := slices.IndexFunc(c.violations, func(v violation) bool { return v.flag == l.flagWith(c.needed[l.Flag]) }); i >= 0 {
+				c.violations[i].flag = l.flagWith(highest[c.team.GetName()])
 			}
 		}
 	}

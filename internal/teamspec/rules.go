@@ -48,7 +48,7 @@ func with[M proto.Message](check func(*Check, M)) func(*Check, proto.Message) {
 var fieldRules = map[protoreflect.Name]fieldRule{
 	"ServiceSpec": {
 		free:    "name replicated global replicated_job global_job update rollback restart endpoint_mode ports schedule exclusive",
-		checked: "labels", check: with((*Check).labelsOf),
+		checked: "labels", check: with((*Check).serviceLabels),
 	},
 	"Replicated":    {free: "replicas"},
 	"ReplicatedJob": {free: "max_concurrent", checked: "completions", check: with((*Check).job)},
@@ -83,6 +83,11 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	// The router of a node would hide the addresses of a chosen subnet from all containers.
 	"NetworkSpec": {free: "name internal attachable isolated ipv6", checked: "labels options", refused: "subnets", check: with((*Check).networkSpec)},
 	"FileSpec":    {free: "name template_driver", checked: "labels", check: with((*Check).labelsOf)},
+}
+
+// refusedPlaces has the places of the refused fields.
+var refusedPlaces = map[protoreflect.Name]place{
+	"swap_bytes": at("memswap_limit"), "create_source": at("volumes"), "bind_recursion": at("volumes"), "subnets": at("ipam.config"),
 }
 
 // The settings of a team must stay within these bounds.
@@ -121,15 +126,15 @@ func shown(text string) string {
 }
 
 func (c *Check) restart(r *modelv1.RestartPolicy) {
-	c.require(r.GetDelay() >= int64(minInterval) || r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_NONE, "a restart delay below %v", minInterval)
+	c.require(at("deploy.restart_policy.delay"), r.GetDelay() >= int64(minInterval) || r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_NONE, "a restart delay below %v", minInterval)
 }
 
 func (c *Check) job(j *modelv1.ReplicatedJob) {
-	c.require(j.GetCompletions() <= maxCompletions, "more than %d completions of a job", maxCompletions)
+	c.require(at("deploy.replicas"), j.GetCompletions() <= maxCompletions, "more than %d completions of a job", maxCompletions)
 }
 
 func (c *Check) schedule(s *modelv1.Schedule) {
-	c.require(s.GetKeep() <= maxKeptRuns, "more than %d kept runs", maxKeptRuns)
+	c.require(at("deploy"), s.GetKeep() <= maxKeptRuns, "more than %d kept runs", maxKeptRuns)
 }
 
 func (c *Check) port(p *modelv1.PublishedPort) {
@@ -144,9 +149,9 @@ func (c *Check) port(p *modelv1.PublishedPort) {
 const NoMemoryLimit = "memory without a limit"
 
 func (c *Check) template(t *modelv1.TaskTemplate) {
-	c.require(len(t.GetNetworks()) > 0, "the network of the host")
-	c.require(t.GetLimits().GetMemoryBytes() > 0, NoMemoryLimit)
-	c.require(t.GetDefaults() > 0, "version 0 of the container defaults")
+	c.require(at("networks"), len(t.GetNetworks()) > 0, "the network of the host")
+	c.require(at("deploy.resources.limits"), t.GetLimits().GetMemoryBytes() > 0, NoMemoryLimit)
+	c.require(nil, t.GetDefaults() > 0, "version 0 of the container defaults")
 	c.users(t)
 	for _, r := range t.GetSecrets() {
 		c.File("secret", r.GetName())
@@ -172,7 +177,7 @@ func (c *Check) users(t *modelv1.TaskTemplate) {
 
 // File checks that a service may use the secret or config with a name.
 func (c *Check) File(kind, name string) {
-	c.require(Owns(c.team, name), "the %s %s, which it does not own", kind, shown(name))
+	c.require(at(kind+"s"), Owns(c.team, name), "the %s %s, which it does not own", kind, shown(name))
 }
 
 // identity needs an allowance for a lifetime of its own, because a copied key is valid for that long.
@@ -189,7 +194,7 @@ func (c *Check) reservations(r *modelv1.Resources) {
 }
 
 func (c *Check) processes(l *modelv1.Limits) {
-	c.require(l.GetPids() <= maxProcesses, "more than %d processes in a task", maxProcesses)
+	c.require(at("deploy.resources.limits.pids"), l.GetPids() <= maxProcesses, "more than %d processes in a task", maxProcesses)
 }
 
 func (c *Check) membership(m *modelv1.NetworkMembership) {
@@ -208,7 +213,7 @@ func (c *Check) Network(name string) {
 func (c *Check) logs(d *modelv1.LogDriver) {
 	c.named(AllowLogDriver, "log driver", cmp.Or(d.GetName(), "local"), freeLogDrivers)
 	files := int64(cmp.Or(d.GetMaxFiles(), 3)) // the most files of the default size stay below maxLogBytes
-	c.require(files <= maxLogFiles && d.GetMaxSize() <= maxLogBytes/files, "more than %d GiB or %d files of logs for a task", maxLogBytes>>30, maxLogFiles)
+	c.require(at("logging"), files <= maxLogFiles && d.GetMaxSize() <= maxLogBytes/files, "more than %d GiB or %d files of logs for a task", maxLogBytes>>30, maxLogFiles)
 }
 
 func (c *Check) container(s *modelv1.ContainerSpec) {
@@ -221,23 +226,23 @@ func (c *Check) container(s *modelv1.ContainerSpec) {
 	for _, name := range slices.Sorted(maps.Keys(s.GetSysctls())) {
 		c.named(AllowSysctl, "sysctl", name, freeSysctls)
 	}
-	c.require(len(s.GetMounts()) <= maxMounts, "more than %d mounts", maxMounts)
-	c.require(s.GetOomScoreAdj() >= 0, "an OOM score below 0")
-	c.require(s.GetStopGracePeriod() <= int64(maxStopGrace), "a stop grace period above %v", maxStopGrace)
+	c.require(at("volumes"), len(s.GetMounts()) <= maxMounts, "more than %d mounts", maxMounts)
+	c.require(at("oom_score_adj"), s.GetOomScoreAdj() >= 0, "an OOM score below 0")
+	c.require(at("stop_grace_period"), s.GetStopGracePeriod() <= int64(maxStopGrace), "a stop grace period above %v", maxStopGrace)
 }
 
 func (c *Check) mount(m *modelv1.Mount) {
-	c.require(cmp.Or(m.GetPropagation(), "rprivate") == "rprivate", "the propagation %s", shown(m.GetPropagation()))
+	c.require(at("volumes"), cmp.Or(m.GetPropagation(), "rprivate") == "rprivate", "the propagation %s", shown(m.GetPropagation()))
 	switch m.GetType() {
 	case modelv1.MountType_MOUNT_TYPE_TMPFS:
 	case modelv1.MountType_MOUNT_TYPE_BIND:
 		c.bindMount(m)
 	case modelv1.MountType_MOUNT_TYPE_VOLUME:
-		c.require(m.GetSource() == "" || c.ownsVolume(m.GetSource()), "the volume %s, whose name does not begin with %s_", shown(m.GetSource()), c.team.GetName())
-		c.labels(m.GetVolumeLabels())
+		c.require(at("volumes"), m.GetSource() == "" || c.ownsVolume(m.GetSource()), "the volume %s, whose name does not begin with %s_", shown(m.GetSource()), c.team.GetName())
+		c.labels(at("volumes"), m.GetVolumeLabels())
 		c.VolumeOptions(volumespec.DriverOptions(m))
 	default:
-		c.require(false, "a mount of the type %v", m.GetType())
+		c.require(at("volumes"), false, "a mount of the type %v", m.GetType())
 	}
 }
 
@@ -246,7 +251,7 @@ func (c *Check) bindMount(m *modelv1.Mount) {
 	source, what := normalBind(m.GetSource()), "bind mount of "+shown(m.GetSource())
 	switch {
 	case source == "" || strings.HasSuffix(source, readOnlySuffix):
-		c.require(false, "a %s", what)
+		c.require(at("volumes"), false, "a %s", what)
 	case m.GetReadOnly() && !Allows(c.team, AllowBind, source):
 		c.requireAllowed(AllowBind, source+readOnlySuffix, "a read-only "+what)
 	default:
@@ -270,7 +275,7 @@ func (c *Check) VolumeOptions(options map[string]string) {
 	if text := volumeOptionsText(options); text != "" {
 		c.named(AllowVolume, "volume options", text, "")
 	} else {
-		c.require(len(options) == 0, "volume options with spaces, double commas or placeholders")
+		c.require(at("volumes"), len(options) == 0, "volume options with spaces, double commas or placeholders")
 	}
 }
 
@@ -282,19 +287,19 @@ func (c *Check) device(d *modelv1.Device) { c.named(AllowDevice, "device", d.Get
 func (c *Check) nameServers(d *modelv1.DNSConfig) {
 	for _, text := range d.GetNameservers() {
 		a, _ := netip.ParseAddr(text)
-		c.require(a.Is4(), "the IPv6 name server %s", shown(text))
+		c.require(at("dns"), a.Is4(), "the IPv6 name server %s", shown(text))
 	}
 }
 
 func (c *Check) health(h *modelv1.HealthCheck) {
 	for _, interval := range []int64{h.GetInterval(), h.GetStartInterval()} {
-		c.require(interval == 0 || interval >= int64(minInterval), "an interval of health checks below %v", minInterval)
+		c.require(at("healthcheck"), interval == 0 || interval >= int64(minInterval), "an interval of health checks below %v", minInterval)
 	}
 }
 
 func (c *Check) networkSpec(n *modelv1.NetworkSpec) {
 	c.labelsOf(n)
 	for _, key := range slices.Sorted(maps.Keys(n.GetOptions())) {
-		c.require(key == clusterspec.EncryptedOption, "the network option %s", shown(key))
+		c.require(place{"driver_opts", key}, key == clusterspec.EncryptedOption, "the network option %s", shown(key))
 	}
 }

@@ -85,7 +85,7 @@ func wantDecision(t *testing.T, m proto.Message, want string, allow ...string) {
 	switch {
 	case !c.Failed():
 		got = free
-	case len(c.flags) < len(c.violations):
+	case len(c.Flags()) < len(c.violations):
 		got = never
 	case checked(shop(t, append(allow, got)...), m).Failed():
 		t.Errorf("%v: %s does not allow it", m, got)
@@ -142,15 +142,23 @@ func TestLabelsTakeNoRouteOfOthers(t *testing.T) {
 		router + "rule=" + own + " || Path(`/`)": never, router + "rule=!" + own: never, router + "rule=" + own + " && Path(`/a`) || Path(`/`)": never,
 		router + "rule=HostRegexp(`.*`)": never, router + "rule=Host(`*.shop.test`)": never, router + "rule=": never, router + "rule=" + own + " /* */": never,
 		router + "service=shop@swarm": free, router + "service=bank": never, router + "service=shop-a@internal": never,
-		router + "middlewares=shop-auth, sso@file": free, router + "middlewares=shop-auth,bank": never, router + "middlewares=bank@swarm@file": never, router + "tls.domains[0].main=a": never,
+		router + "middlewares=shop-auth, sso@file": free, router + "middlewares=shop-auth,bank": "middleware=bank", router + "middlewares=bank@swarm@file": never, router + "tls.domains[0].main=a": "label=" + router + "tls.domains[0].main",
 		"traefik.http.services.shop.loadbalancer.server.port=80@bank_web:80": never, "traefik.http.services.shop.loadbalancer.server.scheme=http://bank_web/#": never,
 		"com.docker.compose.service=bank":       never,
-		"Traefik.HTTP.Routers.bank.rule=" + own: never, "traefik.tcp.routers.shop.rule=HostSNI(`*`)": never, "traefik.http.services.shop.loadbalancer.server.url=a": never,
-		"traefik.http.middlewares.shop.basicauth.usersfile=/a": never, "traefik.http.services.shop.loadbalancer.server.port=80": free, "traefik.enable=true": free,
+		"Traefik.HTTP.Routers.bank.rule=" + own: never, "traefik.tcp.routers.shop.rule=HostSNI(`*`)": never, "traefik.http.services.shop.loadbalancer.server.url=a": "label=traefik.http.services.shop.loadbalancer.server.url",
+		"traefik.http.middlewares.shop.basicauth.usersfile=/a": "label=traefik.http.middlewares.shop.basicauth.usersfile",
+		router + "middlewares=https-redirect@swarm":            "middleware=https-redirect", "traefik.http.middlewares.bank.buffering.maxrequestbodybytes=1": never,
+		"traefik.http.middlewares.shop.errors.service=bank": never, "traefik.http.middlewares.shop.plugin.a]=1": never,
+		"traefik.http.services.shop.loadbalancer.server.port=80": free, "traefik.enable=true": free,
 	} {
 		key, value, _ := strings.Cut(label, "=")
 		wantDecision(t, &modelv1.ServiceSpec{Labels: map[string]string{key: value}}, want, "host=shop.example.com", "host=*.shop.test")
 	}
+}
+
+func TestATeamCannotDefineAMiddlewareThatItMayUse(t *testing.T) {
+	t.Parallel()
+	wantDecision(t, &modelv1.ServiceSpec{Labels: map[string]string{"traefik.http.middlewares.sso.compress": "true"}}, never, "middleware=sso")
 }
 
 func TestAnInvalidTeamIsRefusedWithAllFaults(t *testing.T) {
@@ -189,7 +197,7 @@ func FuzzVolumeName(f *testing.F) {
 }
 
 func FuzzAllowance(f *testing.F) {
-	for _, text := range []string{"bind=/a//b:ro", "cap=cap_net_admin", "host=*.A.test", "port=080-90", "volume=type=nfs device=:/a o=pass=b"} {
+	for _, text := range []string{"bind=/a//b:ro", "cap=cap_net_admin", "host=*.A.test", "port=080-90", "middleware=a@swarm", "label=traefik.http.routers.a.tls.domains[0].main", "volume=type=nfs device=:/a o=pass=b"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -11,9 +11,9 @@ import (
 const maxRuleBytes = 4096
 
 // traefikRule checks that a router gets only requests for the hosts of the team.
-func (c *Check) traefikRule(rule string) {
+func (c *Check) traefikRule(p place, rule string) {
 	hosts, ok := hostsOfRule(rule)
-	c.require(ok, "the Traefik rule %s, in which not each alternative requires a Host(`NAME`)", shown(rule))
+	c.require(p, ok, "the Traefik rule %s, in which not each alternative requires a Host(`NAME`)", shown(rule))
 	domains := Allowed(c.team, AllowHost)
 	for _, host := range hosts {
 		if !slices.ContainsFunc(domains, func(d string) bool { return coversHost(d, host) }) {

@@ -56,11 +56,25 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 			}
 		}
 	}
-	teamspec.UnifyLimits(slices.Collect(maps.Values(t.brokenRules)))
-	for refusal, check := range t.brokenRules {
-		refusal.Hint = check.Hint()
-	}
+	resp.Refusals = t.splitBrokenRules(resp.GetRefusals())
 	return resp, nil
+}
+
+// splitBrokenRules replaces each refusal for the rules of a team by its parts, so that a client can name the lines to change.
+func (t *trial) splitBrokenRules(refusals []*controlv1.TrialRefusal) (out []*controlv1.TrialRefusal) {
+	teamspec.UnifyLimits(slices.Collect(maps.Values(t.brokenRules)))
+	for _, r := range refusals {
+		check := t.brokenRules[r]
+		if check == nil {
+			out = append(out, r)
+			continue
+		}
+		object := strings.TrimSuffix(r.GetError(), check.Text())
+		for _, part := range check.Parts() {
+			out = append(out, &controlv1.TrialRefusal{Change: r.GetChange(), Error: object + part.Text, Hint: part.Hint, Keys: part.Keys})
+		}
+	}
+	return out
 }
 
 // trialImages returns what the registries say about the image of each change. A viewer cannot make a manager call one.
