@@ -47,6 +47,9 @@ func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRe
 		return nil, rpc.Errorf(errdefs.ErrAborted, "issuer %s: the rule was removed in the meantime", msg.GetRef())
 	}
 	resp := &controlv1.AddLoginRuleResponse{Id: stored.GetId()}
+	if risk := teams.RuleRisk(s.cfg.DB.Snapshot(), i.GetSpec(), stored); risk != "" {
+		resp.Warnings = []string{"rule " + idOf(stored.GetId()).Short() + ": " + risk + "; a rule with --team does not"}
+	}
 	for _, other := range i.GetRules() {
 		if other != stored && maps.Equal(other.GetClaims(), rule.GetClaims()) {
 			resp.SameClaims = append(resp.SameClaims, other.GetId())

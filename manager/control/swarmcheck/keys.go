@@ -53,8 +53,12 @@ func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
 		if life <= maxUserLife || u.GetLogin() != nil || rpc.IsTeamRole(u.GetRole()) || u.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
 			continue
 		}
-		found = append(found, weakness(u.GetName(), fmt.Sprintf("%s with certificates for %s", rpc.RoleName(u.GetRole()), display.Duration(life)),
-			"ctl user renew --ttl 8h --output "+shell.Quote(u.GetName()+".json")+" "+shell.Quote(u.GetName()))...)
+		detail := fmt.Sprintf("%s with certificates for %s", rpc.RoleName(u.GetRole()), display.Duration(life))
+		if u.GetRole() == modelv1.UserRole_USER_ROLE_ROTATOR { // a renewal would replace the certificate of its timer
+			found = append(found, weakness(u.GetName(), detail+"; a timer needs them from one run to the next, so skip this user, or let the job log in")...)
+			continue
+		}
+		found = append(found, weakness(u.GetName(), detail, "ctl user renew --ttl 8h --output "+shell.Quote(u.GetName()+".json")+" "+shell.Quote(u.GetName()))...)
 	}
 	return found
 }

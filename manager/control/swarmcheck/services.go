@@ -1,14 +1,12 @@
 package swarmcheck
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
@@ -53,14 +51,10 @@ func runsAtUpdate(svc *modelv1.Service) bool {
 // update returns the command that changes a service. It returns none without flags, if it would run a job, or if a terminal could
 // not show it.
 func update(svc *modelv1.Service, flags ...string) []string {
-	if len(flags) == 0 || runsAtUpdate(svc) || slices.ContainsFunc(flags, func(word string) bool { return !shell.IsVisible(word) }) {
+	if len(flags) == 0 || runsAtUpdate(svc) {
 		return nil
 	}
-	words := []string{"ctl service update"}
-	for _, word := range append(flags, svc.GetSpec().GetName()) {
-		words = append(words, shell.Quote(word))
-	}
-	return []string{strings.Join(words, " ")}
+	return command("ctl service update", append(flags, svc.GetSpec().GetName()))
 }
 
 func hostFiles(t *modelv1.TaskTemplate) (detail string, flags []string) {

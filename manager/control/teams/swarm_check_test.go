@@ -3,9 +3,13 @@ package teams_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/identityspec"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -85,4 +89,59 @@ func TestACommandKeepsAScheduleAndProposesNothingThatNoNodeCanRun(t *testing.T) 
 	w.wantWeaknesses("backup", "swarm: no scheduled backup was saved; the daemon of a manager needs --backup-command [ctl swarm update --backup-every 1h0m0s]")
 	w.wantWeaknesses("default-userns", "swarm: the default is --userns host; no node can run private users: runc is old []")
 	w.wantWeaknesses("host-files", "")
+}
+
+func TestATeamThatCanGetRootOrRunOnAManagerIsAFinding(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("shop", `allow: "port=80"`))
+	w.must(w.team("wild", `allow: ["bind=/", "port=81"] constraints: "node.role == manager"`))
+	w.must(w.team("tied", `constraints: "node.hostname==dev01"`))
+	w.wantWeaknesses("team-root", "wild: it may use bind=/ [ctl team update --allow-rm bind=/ wild]")
+	w.wantWeaknesses("team-managers", "tied: its tasks can run on dev01; first add a worker that it may use [] "+
+		"wild: its tasks can run on dev01 [ctl team update --constraint node.role==worker --constraint-rm 'node.role == manager' wild]")
+}
+
+// addRule stores the issuer corp, and adds a rule to it.
+func (w *world) addRule(url, rule string) (*controlv1.AddLoginRuleResponse, error) {
+	x := id.New()
+	w.must(w.DB.Update(w.Ctx(), nil, func(tx *store.Tx) error {
+		return tx.PutIssuer(&modelv1.Issuer{Id: x.Bytes(), Spec: &modelv1.IssuerSpec{Name: "corp", Url: url}})
+	}))
+	return w.AddLoginRule(w.Ctx(), parse(w.T, &controlv1.AddLoginRuleRequest{}, fmt.Sprintf("ref: %q rule {%s}", x, rule)))
+}
+
+func TestALoginRuleThatAmountsToRootCausesAWarningAndAFinding(t *testing.T) {
+	t.Parallel()
+	const root = " without a team, and so root on every node, to "
+	for _, tt := range []struct{ url, role, risk string }{
+		{"https://login.example.com", "ADMIN", "admin" + root + "all who get a matching token and to the admins of the issuer"},
+		{"", "OPERATOR", "operator" + root + "the operators of team shop, who can read the tokens of its services"},
+		{"", "VIEWER", ""},
+		{"", `TEAM_OPERATOR grants {team: "shop" role: USER_ROLE_OPERATOR}`, ""},
+	} {
+		w := newWorld(t)
+		w.must(w.team("shop", ""))
+		if tt.url == "" {
+			tt.url = identityspec.TokenIssuer(w.Snapshot().Cluster())
+		}
+		resp, err := w.addRule(tt.url, `claims {key: "sub" value: "spiffe://a/service/shop_app"} role: USER_ROLE_`+tt.role)
+		if w.must(resp, err); (len(resp.GetWarnings()) > 0) != (tt.risk != "") {
+			t.Errorf("%s: got the warnings %q, want %q", tt.role, resp.GetWarnings(), tt.risk)
+		}
+		want := ""
+		if tt.risk != "" {
+			want = fmt.Sprintf("corp/%s: it gives the role %s; its logins end with it [ctl issuer disallow corp %[1]s]", swarmtest.ID(resp.GetId()).Short(), tt.risk)
+		}
+		w.wantWeaknesses("login-rules", want)
+	}
+}
+
+func TestNoCommandOfACheckReplacesTheCertificateOfARotator(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.DB.Update(w.Ctx(), nil, func(tx *store.Tx) error {
+		return tx.PutUser(&modelv1.User{Id: id.New().Bytes(), Name: "nightly", Role: modelv1.UserRole_USER_ROLE_ROTATOR, Ttl: int64(1440 * time.Hour)})
+	}))
+	w.wantWeaknesses("long-lived-users", "nightly: rotator with certificates for 2 months; a timer needs them from one run to the next, so skip this user, or let the job log in []")
 }
