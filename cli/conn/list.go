@@ -117,10 +117,19 @@ func ListTokens(ctx context.Context, c *Conn) (tokens []*modelv1.JoinToken, now 
 	return tokens, last.GetNow(), err
 }
 
-// ListTeams returns the teams that the user may see.
-func ListTeams(ctx context.Context, c *Conn) (teams []*controlv1.TeamView, err error) {
+// ListTeams returns the teams that the user may see, with their use.
+func ListTeams(ctx context.Context, c *Conn) ([]*controlv1.TeamView, error) {
+	return listTeams(ctx, c, false)
+}
+
+// ListTeamsWithoutUse is ListTeams for callers that need only the settings. The manager then reads no other object.
+func ListTeamsWithoutUse(ctx context.Context, c *Conn) ([]*controlv1.TeamView, error) {
+	return listTeams(ctx, c, true)
+}
+
+func listTeams(ctx context.Context, c *Conn, withoutUse bool) (teams []*controlv1.TeamView, err error) {
 	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListTeamsResponse, error) {
-		return Read(ctx, c, controlv1.ControlClient.ListTeams, &controlv1.ListTeamsRequest{After: page.GetAfter()})
+		return Read(ctx, c, controlv1.ControlClient.ListTeams, &controlv1.ListTeamsRequest{After: page.GetAfter(), WithoutUse: withoutUse})
 	}, func(a *controlv1.ListTeamsResponse) { teams = append(teams, a.GetTeams()...) })
 	return teams, err
 }

@@ -89,7 +89,7 @@ func unused(ctx context.Context, api *conn.Conn, selected filter.Prune) ([]*mode
 
 // withoutShared returns the networks that belong to the teams of the user.
 func withoutShared(ctx context.Context, api *conn.Conn, grants []*modelv1.Grant, networks []*modelv1.Network) ([]*modelv1.Network, error) {
-	teams, err := conn.ListTeams(ctx, api)
+	teams, err := conn.ListTeamsWithoutUse(ctx, api)
 	teams = slices.DeleteFunc(teams, func(v *controlv1.TeamView) bool { // a viewer of the swarm sees all
 		return !slices.ContainsFunc(grants, func(g *modelv1.Grant) bool { return g.GetTeam() == v.GetTeam().GetSpec().GetName() })
 	})

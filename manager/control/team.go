@@ -40,7 +40,14 @@ func teamView(snap *store.Snapshot, t *modelv1.Team) *controlv1.TeamView {
 // ListTeams returns the teams with their use, by id.
 func (s *Server) ListTeams(_ context.Context, msg *controlv1.ListTeamsRequest) (*controlv1.ListTeamsResponse, error) {
 	snap, resp := s.snapshot(), &controlv1.ListTeamsResponse{}
-	resp.Teams, resp.NextPage = listPage(&controlv1.Page{After: msg.GetAfter()}, snap.Teams(), func(t *modelv1.Team) (*controlv1.TeamView, bool) { return teamView(snap, t), true })
+	var uses map[*modelv1.Team]*modelv1.TeamAmounts
+	if !msg.GetWithoutUse() {
+		uses = teams.UseOfAll(snap)
+	}
+	view := func(t *modelv1.Team) (*controlv1.TeamView, bool) {
+		return &controlv1.TeamView{Team: t, Use: uses[t]}, true
+	}
+	resp.Teams, resp.NextPage = listPage(&controlv1.Page{After: msg.GetAfter()}, snap.Teams(), view)
 	return resp, nil
 }
 

@@ -22,11 +22,67 @@ func Part(snap *store.Snapshot, team *modelv1.Team) *store.Snapshot {
 
 // UseOf returns what counts against the limits of a team. Objects, files and ports count while the state has a record of them, also after
 // their removal. Tasks and volumes count from the request for them. Tasks that are stopping do not count; the reconcile loop limits them.
-func UseOf(snap *store.Snapshot, team *modelv1.Team) (use teamspec.Use) {
-	part := Part(snap, team)
-	snap = snap.Whole() // the scope would look up the service of each task
+func UseOf(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
+	part, own, others := Part(snap, team), &holdings{}, &holdings{}
+	collect(part, func(name string) *holdings {
+		if part.InScope(name) {
+			return own
+		}
+		return others
+	})
+	return own.use(snap.Whole(), team) // the scope would look up the service of each task
+}
+
+// UseOfAll returns UseOf for each team of snap. It reads each object once, however many teams there are.
+func UseOfAll(snap *store.Snapshot) map[*modelv1.Team]*modelv1.TeamAmounts {
+	all, others := map[*modelv1.Team]*holdings{}, &holdings{}
+	for team := range snap.Teams() {
+		all[team] = &holdings{}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	collect(snap, func(name string) *holdings { return cmp.Or(all[snap.TeamOf(name)], others) })
+	uses := make(map[*modelv1.Team]*modelv1.TeamAmounts, len(all))
+	for team, h := range all {
+		uses[team] = h.use(snap.Whole(), team).Amounts()
+	}
+	return uses
+}
+
+// holdings are the objects of one team.
+type holdings struct {
+	services []*modelv1.Service
+	// pinned has the names of the pinned volumes.
+	pinned []string
+	// plain counts the networks, secrets and configs.
+	plain teamspec.Use
+}
+
+// collect adds each object of snap to the holdings for its name.
+func collect(snap *store.Snapshot, of func(name string) *holdings) {
+	for svc := range snap.Services() {
+		h := of(svc.GetSpec().GetName())
+		h.services = append(h.services, svc)
+	}
+	for v := range snap.Volumes() {
+		h := of(v.GetName())
+		h.pinned = append(h.pinned, v.GetName())
+	}
+	for n := range snap.Networks() {
+		of(n.GetSpec().GetName()).plain.AddObject(0, n.GetRemoving())
+	}
+	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
+		for f := range snap.Files(kind) {
+			of(f.GetSpec().GetName()).plain.AddObject(len(f.GetData()), f.GetRemoving())
+		}
+	}
+}
+
+func (h *holdings) use(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
+	use := h.plain
 	var mounts []volumeMount
-	for svc := range part.Services() {
+	for _, svc := range h.services {
 		use.AddObject(0, svc.GetRemoving())
 		for c := range snap.ClaimsOwnedBy(idOf(svc.GetId())) {
 			if c.GetKind() == store.ClaimPort {
@@ -39,17 +95,7 @@ func UseOf(snap *store.Snapshot, team *modelv1.Team) (use teamspec.Use) {
 			mounts = append(mounts, volumeMounts(svc, templates)...)
 		}
 	}
-	for n := range part.Networks() {
-		if part.InScope(n.GetSpec().GetName()) {
-			use.AddObject(0, n.GetRemoving())
-		}
-	}
-	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
-		for f := range part.Files(kind) {
-			use.AddObject(len(f.GetData()), f.GetRemoving())
-		}
-	}
-	use.Objects += countVolumes(part, mounts, team.GetSpec().GetLimits().GetObjects())
+	use.Objects += countVolumes(snap, h.pinned, mounts, team.GetSpec().GetLimits().GetObjects())
 	return use
 }
 
@@ -96,12 +142,12 @@ func volumeMounts(svc *modelv1.Service, templates []*modelv1.TaskTemplate) (moun
 	return mounts
 }
 
-// countVolumes counts the names of the pinned volumes in part and of those that the mounts have in their slots. If there are far more
+// countVolumes counts the names of the pinned volumes and of those that the mounts have in their slots. If there are far more
 // slots than limit, it counts each without expanding its name, so that a request for many costs no more than one for a few.
-func countVolumes(part *store.Snapshot, mounts []volumeMount, limit int64) int64 {
+func countVolumes(snap *store.Snapshot, pinned []string, mounts []volumeMount, limit int64) int64 {
 	names := map[string]bool{}
-	for v := range part.Volumes() {
-		names[v.GetName()] = true
+	for _, name := range pinned {
+		names[name] = true
 	}
 	var slots int64
 	for _, m := range mounts {
@@ -118,7 +164,7 @@ func countVolumes(part *store.Snapshot, mounts []volumeMount, limit int64) int64
 		if !servicespec.HasPlaceholders(m.GetSource()) {
 			continue
 		}
-		for slot := range lookup.Slots(part.Whole(), m.service) {
+		for slot := range lookup.Slots(snap, m.service) {
 			name, err := placeholder.VolumeName(m.Mount, m.service, slot)
 			if err != nil { // the name depends on the node or the task, so it has no pin
 				name = fmt.Sprint(m.service.GetSpec().GetName(), "/", slot, "/", m.GetSource())
