@@ -9,24 +9,32 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 )
 
-func TestTeamCreateShowsWhatItAdoptsAndAsksOnATerminal(t *testing.T) {
+func TestAnAdoptionOrAReleaseListsItsObjectsAndAsksOrWarns(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		name, team     string
-		streams        iostreams.Streams
-		listed         int
-		asked, created bool
+		name, team  string
+		answer      string // empty: there is no terminal
+		listed      int
+		asked, done bool
 	}{
-		{"a script", "ping", iostreams.Streams{}, 1, false, true},
-		{"yes", "ping", onTerminal(strings.NewReader("y\n")), 1, true, true},
-		{"no answer", "ping", onTerminal(strings.NewReader("\n")), 1, true, false},
-		{"nothing to adopt", "shop", onTerminal(strings.NewReader("")), 0, false, true},
+		{"a script", "ping", "", 1, false, true},
+		{"yes", "ping", "y\n", 1, true, true},
+		{"no answer", "ping", "\n", 1, true, false},
+		{"no objects", "shop", "\n", 0, false, true},
 	} {
-		s := clitest.ThreeManagers().AddPing()
-		r := clitest.RunIn(t, t.Context(), s, tt.streams, "team", "create", tt.team)
-		created := slices.Contains(s.Calls, "CreateTeam")
-		if strings.Count(r.Err, "service ping\n") != tt.listed || strings.Contains(r.Err, "[y/N]") != tt.asked || created != tt.created {
-			t.Errorf("%s: created %v with the messages %q; want listed %d, asked %v, created %v", tt.name, created, r.Err, tt.listed, tt.asked, tt.created)
+		for command, method := range map[string]string{"create": "CreateTeam", "rm": "RemoveTeam"} {
+			s, streams := clitest.ThreeManagers().AddPing(), iostreams.Streams{}
+			if tt.answer != "" {
+				streams = onTerminal(strings.NewReader(tt.answer))
+			}
+			r := clitest.RunIn(t, t.Context(), s, streams, "team", command, tt.team)
+			done := slices.Contains(s.Calls, method)
+			if strings.Count(r.Err, "service ping\n") != tt.listed || strings.Contains(r.Err, "[y/N]") != tt.asked || done != tt.done {
+				t.Errorf("%s, %s: done %v with the messages %q; want listed %d, asked %v, done %v", command, tt.name, done, r.Err, tt.listed, tt.asked, tt.done)
+			}
+			if strings.Contains(r.Err, "warning") != (tt.answer == "") {
+				t.Errorf("%s, %s: got the messages %q, want a warning only without a terminal", command, tt.name, r.Err)
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -23,7 +24,7 @@ func create(s *iostreams.Streams) *cli.Command {
 		Usage:     "create a team",
 		ArgsUsage: "NAME",
 		Description: "The team owns each service, network, secret, config and volume whose name is NAME, or begins with NAME and an underscore or a hyphen. " +
-			"It adopts those that exist: the command lists them, and asks on a terminal.",
+			"It adopts those that exist: the command lists them, and asks on a terminal or warns elsewhere.",
 		Flags:  settingFlags(defaults),
 		Before: objects.One("team", `"ctl team create [OPTION...] NAME"`),
 		Action: func(c *cli.Context) error { return change(c, s, createTeam, true) },
@@ -38,12 +39,12 @@ func update(s *iostreams.Streams) *cli.Command {
 		Description: "--stack, --allow and --constraint add to the team's entries. A change is refused while an object of the team would break a rule. " +
 			"A team above a new limit keeps what it has.",
 		Flags: append([]cli.Flag{
-			listFlag("stack-rm", "take the stack `NAME` from the team; its objects stay", ""),
+			listFlag("stack-rm", "take the stack `NAME` from the team; its objects stay, without rules", ""),
 			listFlag("allow-rm", "remove the exception `KIND=VALUE`", ""),
 			listFlag("constraint-rm", "remove `CONSTRAINT`", ""),
 		}, settingFlags(nil)...),
 		Before: objects.One("team", listHint),
-		Action: func(c *cli.Context) error { return change(c, s, updateTeam, c.IsSet("stack")) },
+		Action: func(c *cli.Context) error { return change(c, s, updateTeam, c.IsSet("stack") || c.IsSet("stack-rm")) },
 	}
 }
 
@@ -51,43 +52,51 @@ func update(s *iostreams.Streams) *cli.Command {
 type sender func(ctx context.Context, c *cli.Context, api *conn.Conn, added *modelv1.TeamSpec, dryRun bool) (*controlv1.TeamChange, error)
 
 // change creates or updates a team, and prints its name. The time in which the user answers does not count for --timeout.
-func change(c *cli.Context, s *iostreams.Streams, send sender, mayAdopt bool) error {
+func change(c *cli.Context, s *iostreams.Streams, send sender, movesObjects bool) error {
 	added, err := addedSettings(c)
 	if err != nil {
 		return err
 	}
 	name, shown := c.Args().First(), &controlv1.TeamChange{}
-	request := func(dryRun bool, verb string) error {
+	request := func(dryRun bool) error {
 		return conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			api.Waiting("the leader to check and store team %s", name)
 			result, err := send(ctx, c, api, added, dryRun)
-			showNews(s, "team "+name+" "+verb, result, shown)
+			showNews(s, name, dryRun, result, shown)
 			shown = result
 			return explainOldManager(err)
 		})(c)
 	}
-	if mayAdopt {
-		if err := request(true, "will adopt"); err != nil {
+	if movesObjects {
+		if err := request(true); err != nil {
 			return err
 		}
-		if err := confirm(c.Context, s, name, len(shown.GetAdopted())); err != nil {
+		if err := confirm(c.Context, s, name, shown); err != nil {
 			return err
 		}
 	}
-	if err := request(false, "has adopted"); err != nil {
+	if err := request(false); err != nil {
 		return err
 	}
 	return s.Println("%s", name)
 }
 
 // showNews prints the objects and warnings of result that are not in shown.
-func showNews(s *iostreams.Streams, deed string, result, shown *controlv1.TeamChange) {
-	if adopted := without(objectNames(result.GetAdopted()), objectNames(shown.GetAdopted())); len(adopted) > 0 {
-		s.Info("%s %s:", deed, formatter.Count(uint64(len(adopted)), "object"))
-		for _, name := range adopted {
-			s.Info("  %s", name)
+func showNews(s *iostreams.Streams, team string, dryRun bool, result, shown *controlv1.TeamChange) {
+	list := func(deed string, all, known []*controlv1.TeamObject) {
+		if names := without(objectNames(all), objectNames(known)); len(names) > 0 {
+			s.Info("team %s %s %s:", team, deed, formatter.Count(uint64(len(names)), "object"))
+			for _, name := range names {
+				s.Info("  %s", name)
+			}
 		}
 	}
+	adopts, releases := "has adopted", "has released"
+	if dryRun {
+		adopts, releases = "will adopt", "will release"
+	}
+	list(adopts, result.GetAdopted(), shown.GetAdopted())
+	list(releases, result.GetReleased(), shown.GetReleased())
 	s.Warnings(without(result.GetWarnings(), shown.GetWarnings()))
 }
 
@@ -95,12 +104,21 @@ func without(list, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(list), func(text string) bool { return slices.Contains(others, text) })
 }
 
-// confirm returns an error unless the user agrees to an adoption. It asks only a user who can see the question and answer it.
-func confirm(ctx context.Context, s *iostreams.Streams, name string, adopted int) error {
-	if _, seen := s.Terminal(); adopted == 0 || !seen || s.Console == nil {
+// confirm returns an error unless the user agrees that objects enter or leave the team. It asks only a user who can see the question
+// and answer it, and warns others.
+func confirm(ctx context.Context, s *iostreams.Streams, name string, planned *controlv1.TeamChange) error {
+	var effects []string
+	if len(planned.GetAdopted()) > 0 {
+		effects = append(effects, "the team's operators can then read, change and remove the adopted objects")
+	}
+	if len(planned.GetReleased()) > 0 {
+		effects = append(effects, "the released services then run on without the team's rules")
+	}
+	if _, seen := s.Terminal(); len(effects) == 0 || !seen || s.Console == nil {
+		s.Warnings(effects)
 		return nil
 	}
-	yes, err := s.Confirm(ctx, "the team's operators can then read, change and remove these objects; continue?")
+	yes, err := s.Confirm(ctx, strings.Join(effects, ", and ")+"; continue?")
 	if err == nil && !yes {
 		return fmt.Errorf("team %s: not confirmed, nothing was changed", name)
 	}

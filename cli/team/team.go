@@ -2,7 +2,7 @@
 //
 // It owns the flags and output formats of teams. Package internal/teamspec has the rules, and the managers apply them.
 //
-// Invariant: a command shows the objects that a team will adopt before it requests the change.
+// Invariant: a command shows the objects that a team will adopt, and the services that it will release, before it requests the change.
 package team
 
 import (
@@ -30,12 +30,42 @@ const listHint = `"ctl team ls" lists them`
 func explainOldManager(err error) error { return objects.ExplainOldManager(err, "teams") }
 
 func rm(s *iostreams.Streams) *cli.Command {
-	return objects.Remove{
-		Usage: "remove teams that have no users; their objects stay", ArgsUsage: "TEAM...", Before: objects.Required("team", listHint), Waiting: "team %s to be removed",
-		Confirm: func(_ context.Context, _ *conn.Conn, ref string) (string, error) { return ref, nil }, // the beginning of an id matches no team
-		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
-			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveTeam, &controlv1.RemoveTeamRequest{RequestId: conn.RequestID(), Ref: ref})
-			return explainOldManager(err)
+	return &cli.Command{
+		Name:      "rm",
+		Aliases:   []string{"remove"},
+		Usage:     "remove teams that have no users; their objects stay",
+		ArgsUsage: "TEAM...",
+		Description: "Remove the stacks of a team first. Services that remain run on without its rules: " +
+			"the command lists them and what they gain, and asks on a terminal or warns elsewhere.",
+		Flags:  []cli.Flag{conn.TimeoutFlag(conn.AnswerTimeout)},
+		Before: objects.Required("team", listHint),
+		Action: func(c *cli.Context) error {
+			return conn.EachOnce(c.Context, c.Args().Slice(), func(ctx context.Context, ref string) error { return removeTeam(ctx, c, s, ref) })
 		},
-	}.Command(s)
+	}
+}
+
+// removeTeam removes one team, and prints its name. The time in which the user answers does not count for --timeout.
+func removeTeam(ctx context.Context, c *cli.Context, s *iostreams.Streams, ref string) error {
+	var planned *controlv1.TeamChange
+	err := conn.With(s, func(ctx context.Context, _ *cli.Context, api *conn.Conn) error {
+		api.Waiting("the managers to check team %s", ref)
+		resp, err := conn.ReadForChange(ctx, api, controlv1.ControlClient.GetTeam, &controlv1.GetTeamRequest{Ref: ref, TryRemoval: true})
+		planned = resp.GetRemoval()
+		return explainOldManager(err)
+	})(c)
+	if err != nil {
+		return err
+	}
+	showNews(s, ref, true, planned, nil)
+	if err := confirm(ctx, s, ref, planned); err != nil {
+		return err
+	}
+	return conn.With(s, func(ctx context.Context, _ *cli.Context, api *conn.Conn) error {
+		api.Waiting("team %s to be removed", ref)
+		if _, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveTeam, &controlv1.RemoveTeamRequest{RequestId: conn.RequestID(), Ref: ref}); err != nil {
+			return err
+		}
+		return s.Println("%s", ref)
+	})(c)
 }

@@ -64,8 +64,9 @@ const (
 	newSettings origin = 1 << iota // create and update
 	rollback
 	fileRotation
-	teamRules  // new rules forbid the previous revision
-	imageCheck // registries have shown more proofs; nothing else changes
+	teamRules   // new rules forbid the previous revision
+	imageCheck  // registries have shown more proofs; nothing else changes
+	teamRelease // the service loses its team; only its withheld names change
 
 	anyRequest  = newSettings | rollback
 	anyRevision = anyRequest | fileRotation | teamRules
@@ -89,12 +90,14 @@ var admissionSteps = []struct {
 	{(*admission).checkFeatureLevel, newSettings},
 	{(*admission).revise, anyRevision},
 	{(*admission).checkTeamRules, anyRequest},
+	{(*admission).checkLabelsOfTeam, newSettings},
+	{(*admission).keepNamesWithheld, newSettings},
 	{(*admission).keepImageProofs, anyRequest | imageCheck},
 	{(*admission).checkImageTrust, anyRequest},
 	{(*admission).claimNetworksAndFiles, anyRevision},
 	{(*admission).publishPorts, anyRequest | teamRules},
 	{(*admission).keepClientData, anyRequest},
-	{(*admission).store, anyRevision | imageCheck},
+	{(*admission).store, anyRevision | imageCheck | teamRelease},
 	{(*admission).checkTeamLimits, anyRequest},
 	{(*admission).warn, anyRequest},
 }
@@ -245,7 +248,7 @@ func (a *admission) warn() error {
 	}
 	if a.svc.GetTarget() != a.old.GetTarget() {
 		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
-			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()))
+			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target))
 	}
 	return nil
 }

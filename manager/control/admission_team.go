@@ -2,6 +2,7 @@ package control
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -85,6 +86,31 @@ func (a *admission) checkTeamRules() error {
 		a.teamCheck.Settings(a.svc.GetSpec(), target)
 	}
 	return nil
+}
+
+// checkLabelsOfTeam refuses new labels that could stop a shared proxy.
+func (a *admission) checkLabelsOfTeam() error {
+	if a.team != nil {
+		wanted := teamspec.UnreadableLabels(a.svc.GetSpec(), a.templateOf(a.svc.GetTarget()))
+		a.warnings = append(a.warnings, a.teamCheck.Unreadable(wanted, teamspec.UnreadableLabels(a.old.GetSpec(), a.running))...)
+	}
+	return nil
+}
+
+// keepNamesWithheld lets the names that the request adds come into force, and no others of a former team.
+func (a *admission) keepNamesWithheld() error {
+	a.svc.WithheldNames = teamspec.StillWithheld(a.old.GetWithheldNames(), a.running, a.template)
+	return nil
+}
+
+// withheldWarnings lists the names in a new target that a former team leaves without effect.
+func (a *admission) withheldWarnings(target *modelv1.TaskTemplate) []string {
+	names := teamspec.Unresolved(a.tx.WithheldNames(idOf(a.svc.GetId())), target)
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("service %s: its former team was not allowed these names, so they do not resolve in shared networks: %s; "+
+		"to use one, remove it and add it again in a second update", a.name, shortList(names))}
 }
 
 func (a *admission) checkTeamLimits() error {

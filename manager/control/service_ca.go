@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/control/request"
@@ -113,11 +114,12 @@ func servicesWithIdentity(snap *store.Snapshot) (names []string) {
 }
 
 // namesInCertificates returns nil for a template without an identity.
-func namesInCertificates(snap *store.Snapshot, service string, t *modelv1.TaskTemplate) *modelv1.ServiceNames {
+func namesInCertificates(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate) *modelv1.ServiceNames {
 	if t.GetIdentity() == nil {
 		return nil
 	}
-	return serviceca.NamesOf(snap.Cluster(), service, t, snap.TeamOf)
+	t = teamspec.WithoutAliases(snap.WithheldNames(idOf(svc.GetId())), t)
+	return serviceca.NamesOf(snap.Cluster(), svc.GetSpec().GetName(), t, snap.TeamOf)
 }
 
 // identityWarnings returns a warning for a new identity whose program is not told of renewals. A job can end before the first one.

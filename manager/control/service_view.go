@@ -40,7 +40,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
 		view.LeftOut = v.leftOut(svc)
 	}
-	view.Identity = namesInCertificates(snap, svc.GetSpec().GetName(), view.GetTemplate())
+	view.Identity = namesInCertificates(snap, svc, view.GetTemplate())
 	view.Images = lookup.ImageVerdicts(snap, svc)
 	countRun(snap, view)
 	if svc.GetRemoving() {

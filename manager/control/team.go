@@ -59,10 +59,16 @@ func (s *Server) GetTeam(ctx context.Context, msg *controlv1.GetTeamRequest) (*c
 		return nil, err
 	}
 	resp := &controlv1.GetTeamResponse{Team: teamView(snap, t), Objects: teamObjects(teams.Part(snap, t), nil)}
-	if isAdmin(ctx) {
-		resp.Users = teamUsers(snap, t)
+	if !isAdmin(ctx) {
+		return resp, nil
 	}
-	return resp, nil
+	if resp.Users = teamUsers(snap, t); msg.GetTryRemoval() {
+		_, err = snap.Try(func(tx *store.Tx) (err error) {
+			resp.Removal, err = removeTeam(tx, t)
+			return err
+		})
+	}
+	return resp, err
 }
 
 // teamObjects returns the objects of the team in part, and those of the nodes' volumes that it owns, by kind and name.
@@ -141,7 +147,8 @@ func (s *Server) UpdateTeam(ctx context.Context, msg *controlv1.UpdateTeamReques
 }
 
 // checkNoRules returns an error if a rule gives logins a role in a team. A later team with its name would get them.
-func checkNoRules(snap *store.Snapshot, t *modelv1.Team) error {
+// advice begins the hint.
+func checkNoRules(snap *store.Snapshot, t *modelv1.Team, advice string) error {
 	var commands []string
 	for i := range snap.Issuers() {
 		var rules []string
@@ -157,21 +164,34 @@ func checkNoRules(snap *store.Snapshot, t *modelv1.Team) error {
 	if len(commands) == 0 {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has rules for logins", t.GetSpec().GetName()), "remove them first: "+strings.Join(commands, "; "))
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has rules for logins", t.GetSpec().GetName()), advice+strings.Join(commands, "; "))
 }
 
 // RemoveTeam deletes a team without users and without rules for logins.
 func (s *Server) RemoveTeam(ctx context.Context, msg *controlv1.RemoveTeamRequest) (*controlv1.RemoveTeamResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(findTeam(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
-		if err := checkNoRules(tx.Snapshot, tx.Team(x)); err != nil {
-			return err
+		if tx.Team(x) == nil {
+			return lookup.NotFound("team", msg.GetRef())
 		}
-		if users := teamUsers(tx.Snapshot, tx.Team(x)); len(users) > 0 {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", msg.GetRef()),
-				"remove them first: ctl user rm "+strings.Join(users[:min(len(users), teams.MaxGrants)], " "))
-		}
-		return errors.Join(tx.Delete(store.KindTeam, x.Bytes()), tx.RenewAdmissionRules())
+		_, err := removeTeam(tx, tx.Team(x))
+		return err
 	})
 	return &controlv1.RemoveTeamResponse{Id: a.Object.Bytes()}, err
+}
+
+// removeTeam deletes a team and describes the effect. The transaction conflicts with each change of the team's services.
+func removeTeam(tx *store.Tx, t *modelv1.Team) (*controlv1.TeamChange, error) {
+	c, advice := teamChange{tx: tx, old: t}, "remove them first: "
+	if commands := c.removalCommands(); commands != "" {
+		advice = "first remove its services, unless they are to run on without rules: " + commands + "; then run: "
+	}
+	if err := checkNoRules(tx.Snapshot, t, advice); err != nil {
+		return nil, err
+	}
+	if users := teamUsers(tx.Snapshot, t); len(users) > 0 {
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", t.GetSpec().GetName()), advice+"ctl user rm "+firstNames(users))
+	}
+	err := errors.Join(tx.RenewTeamUse(t), c.release(), tx.Delete(store.KindTeam, t.GetId()), tx.RenewAdmissionRules())
+	return &controlv1.TeamChange{Id: t.GetId(), Released: c.released, Warnings: c.warnings}, err
 }

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -33,7 +35,7 @@ type teamRequest interface {
 // it if an object has changed since its check (Team.checked_index), and refuses the changes that were checked under the old rules.
 type teamChange struct {
 	tx *store.Tx
-	// old has only an id for a new team.
+	// old has only an id for a new team, and team is nil for a removed one.
 	old, team *modelv1.Team
 	// onNodes and silent are the results of NodeVolumes.
 	onNodes []*controlv1.VolumeView
@@ -42,6 +44,7 @@ type teamChange struct {
 	// obstacles are the objects that break the new rules, and flags those of "ctl team" that would permit them.
 	obstacles, flags []string
 	warnings         []string
+	released         []*controlv1.TeamObject
 }
 
 // changeTeam gives the spec of msg to the team that find returns.
@@ -65,7 +68,7 @@ func (s *Server) changeTeam(ctx context.Context, msg teamRequest, find func(*sto
 		}
 		c.team = &modelv1.Team{Meta: c.old.GetMeta(), Id: c.old.GetId(), Spec: spec}
 		err = c.write()
-		result.Adopted, result.Warnings = c.adopted(), c.warnings
+		result.Adopted, result.Released, result.Warnings = c.adopted(), c.released, c.warnings
 		return err
 	}
 	if snap := s.snapshot(); msg.GetDryRun() {
@@ -81,7 +84,7 @@ func (s *Server) changeTeam(ctx context.Context, msg teamRequest, find func(*sto
 
 func (c *teamChange) write() error {
 	spec, stacks := c.team.GetSpec(), map[string]bool{}
-	if err := checkOverlap(c.tx.Snapshot, spec); err != nil {
+	if err := cmp.Or(checkAllowanceLevel(c.tx.Snapshot, spec), checkOverlap(c.tx.Snapshot, spec)); err != nil {
 		return err
 	}
 	for _, stack := range spec.GetStacks() {
@@ -98,13 +101,26 @@ func (c *teamChange) write() error {
 		if err := c.checkObjects(); err != nil {
 			return err
 		}
+		if err := c.release(); err != nil {
+			return err
+		}
 	}
 	c.warn()
 	c.warnOfStrandedObjects()
 	return c.setDeadlines()
 }
 
-// checkOverlap returns an error if two teams would own one name or host name, or one could change a network that is shared with others.
+// checkAllowanceLevel refuses the allowances with which an older leader would refuse each change of the team.
+func checkAllowanceLevel(snap *store.Snapshot, spec *modelv1.TeamSpec) error {
+	for _, kind := range []teamspec.AllowKind{teamspec.AllowLabel, teamspec.AllowMiddleware} {
+		if has := snap.FeatureLevel(); has < featurelevel.Fifth && len(teamspec.Allowed(spec, kind)) > 0 {
+			return request.RefuseLevel("--allow "+string(kind)+" needs", featurelevel.Fifth, has)
+		}
+	}
+	return nil
+}
+
+// checkOverlap returns an error if two teams would own one name or host name, or one could change a shared network or middleware.
 func checkOverlap(snap *store.Snapshot, spec *modelv1.TeamSpec) error {
 	var f faults.List
 	for t := range snap.Teams() {
@@ -120,6 +136,9 @@ func checkOverlap(snap *store.Snapshot, spec *modelv1.TeamSpec) error {
 			}
 			for _, name := range teamspec.Allowed(user, teamspec.AllowNetwork) {
 				f.Check(!teamspec.Owns(owner, name), "team %s would share network %s of team %s, and only a network of no team can be shared", user.GetName(), name, owner.GetName())
+			}
+			for _, name := range teamspec.Allowed(user, teamspec.AllowMiddleware) {
+				f.Check(!teamspec.Owns(owner, name), "team %s would use middleware %s, which team %s can change", user.GetName(), name, owner.GetName())
 			}
 		}
 	}
@@ -175,6 +194,8 @@ func (c *teamChange) warn() {
 			network, shares := strings.CutPrefix(entry, string(teamspec.AllowNetwork)+"=")
 			c.warnIf(shares && c.tx.NetworkByName(network) == nil, "network %s does not exist yet: ctl network create %[1]s", network)
 			c.warnIf(teamspec.CanGiveRoot(entry), "with %s, team %s may be able to become root on its nodes", entry, name)
+			c.warnIf(strings.HasPrefix(entry, string(teamspec.AllowLabel)+"="),
+				"with %s, team %s chooses the value; some settings make Traefik read its files or call any address", entry, name)
 		}
 	}
 	use := teams.UseOf(c.tx.Snapshot, c.team).Amounts()

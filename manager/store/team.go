@@ -62,6 +62,14 @@ func (s *Snapshot) TeamOfService(x id.ID) *modelv1.Team {
 	return s.TeamOf(s.Service(x).GetSpec().GetName())
 }
 
+// WithheldNames returns the names that the former team of a service was not allowed. It returns nil while a team owns the service.
+func (s *Snapshot) WithheldNames(service id.ID) *modelv1.WithheldNames {
+	if w := s.Service(service).GetWithheldNames(); w != nil && s.TeamOfService(service) == nil {
+		return w
+	}
+	return nil
+}
+
 func (s *Snapshot) hasTeams() bool { return s.state.teams.trees[0].Len() > 0 }
 
 // PutTeam writes a team, which needs feature level 4. It must be new or made from the object that tx read.

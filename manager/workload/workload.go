@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/internal/ratelimit"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -141,7 +142,7 @@ func (s *Server) accept(node, task id.ID) (x signing, err error) {
 	}
 	name, c := svc.GetSpec().GetName(), snap.Cluster()
 	x = signing{Server: s, cluster: c, node: node, identity: template.GetIdentity(), now: time.Now()}
-	x.who = serviceca.Subject{Names: serviceca.NamesOf(c, name, template, snap.TeamOf), Task: task}
+	x.who = serviceca.Subject{Names: serviceca.NamesOf(c, name, teamspec.WithoutAliases(snap.WithheldNames(t.Service), template), snap.TeamOf), Task: task}
 	x.signer, err = s.signerOf(c.GetServiceCa())
 	return x, err
 }

@@ -103,6 +103,11 @@ func HasNode(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) bool
 	return suitableNodes(snap, team, r) > 0
 }
 
+// ExcludesNodes reports whether the constraints of a team keep a revision from a node that satisfies its own.
+func ExcludesNodes(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) bool {
+	return suitableNodes(snap, team, r) < suitableNodes(snap, nil, r)
+}
+
 func suitableNodes(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) (count uint64) {
 	g, _ := schedule.GroupOf(idOf(r.GetService()), r, team) // with an unreadable placement, more nodes count
 	for n := range snap.Nodes() {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -15,7 +16,7 @@ var resolvable = regexp.MustCompile(`^[a-zA-Z0-9_-]+(\.[a-zA-Z0-9_-]+)*$`)
 
 // hostnameOf returns the name under which the containers of its networks find a task, or "".
 func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTemplate, node networkNode) string {
-	if template.GetContainer().GetHostname() == "" {
+	if template.GetContainer().GetHostname() == "" || teamspec.WithholdsHostname(snap.WithheldNames(t.Service), template) {
 		return ""
 	}
 	spec := snap.Service(t.Service).GetSpec()

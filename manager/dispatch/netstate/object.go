@@ -148,7 +148,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 			target := snap.Revision(k.id, cmp.Or(svc.GetTarget(), svc.GetCurrent()))
 			m := &dispatchv1.NetworkService{
 				Id: svc.GetId(), Name: svc.GetSpec().GetName(), VirtualAddresses: svc.GetVirtualAddresses(),
-				Memberships: target.GetTemplate().GetNetworks(), Ports: svc.GetSpec().GetPorts(),
+				Memberships: memberships(target.GetTemplate(), snap.WithheldNames(k.id)), Ports: svc.GetSpec().GetPorts(),
 			}
 			setServiceTeam(snap, m)
 			// Another service can have the name and the aliases by now. Without a name, agents do not resolve the aliases

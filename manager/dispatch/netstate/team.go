@@ -4,7 +4,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,12 +14,6 @@ import (
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// mayPublish reports whether a team may have a name in a network that it does not own. A name with a dot could hide one
-// of the internet.
-func mayPublish(team *modelv1.Team, name string) bool {
-	return teamspec.Owns(team.GetSpec(), name) && !strings.Contains(name, ".")
-}
 
 // setServiceTeam adds the team to the message for a service, and removes the aliases that the team may not publish.
 func setServiceTeam(snap *store.Snapshot, m *dispatchv1.NetworkService) {
@@ -33,16 +26,33 @@ func setServiceTeam(snap *store.Snapshot, m *dispatchv1.NetworkService) {
 		network, _ := id.FromBytes(membership.GetNetwork()) // the store has checked it
 		if !teamspec.Owns(team.GetSpec(), snap.Network(network).GetSpec().GetName()) {
 			shared := proto.CloneOf(membership)
-			shared.Aliases = slices.DeleteFunc(shared.Aliases, func(alias string) bool { return !mayPublish(team, alias) })
+			shared.Aliases = slices.DeleteFunc(shared.Aliases, func(alias string) bool { return !teamspec.MayPublish(team.GetSpec(), alias) })
 			m.Memberships[i] = shared
 		}
 	}
 }
 
+// memberships returns those of a template, without the aliases that a former team was not allowed there. An agent would publish a
+// withheld host name in every network, so tasks lack it, and it is an alias in the networks of the former team.
+func memberships(t *modelv1.TaskTemplate, withheld *modelv1.WithheldNames) []*modelv1.NetworkMembership {
+	if withheld == nil {
+		return t.GetNetworks()
+	}
+	all, hostname := proto.CloneOf(t).GetNetworks(), t.GetContainer().GetHostname()
+	for _, m := range all {
+		if teamspec.WithholdsIn(withheld, m) {
+			m.Aliases = slices.DeleteFunc(m.Aliases, func(alias string) bool { return teamspec.WithholdsAlias(withheld, alias) })
+		} else if teamspec.WithholdsHostname(withheld, t) && resolvable.MatchString(hostname) {
+			m.Aliases = append(m.Aliases, hostname)
+		}
+	}
+	return all
+}
+
 // setTaskTeam adds a team, which may be nil, to the message for a task. Agents of all versions publish the field hostname in
 // every network, so it keeps only a name that the team may publish.
 func setTaskTeam(m *dispatchv1.NetworkTask, team *modelv1.Team) {
-	if m.Team = team.GetId(); team != nil && !mayPublish(team, m.GetHostname()) {
+	if m.Team = team.GetId(); team != nil && !teamspec.MayPublish(team.GetSpec(), m.GetHostname()) {
 		m.Hostname, m.TeamHostname = "", m.GetHostname()
 	}
 }

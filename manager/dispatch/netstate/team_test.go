@@ -53,7 +53,7 @@ func TestATeamPublishesOnlyItsOwnNamesInASharedNetwork(t *testing.T) {
 		c.PutTeam(80, "shop")
 		check("after the adoption", []string{"Shop-api"})
 		c.Must(clustertest.Delete(store.KindTeam, 80))
-		check("after the removal of the team", all)
+		check("after a removal of the team that has withheld no names", all)
 	}
 }
 
@@ -101,4 +101,20 @@ func TestOnlyANodeWithATaskOfATeamLearnsTheTeamAndAllHosts(t *testing.T) {
 	check("with another allowance", "[10.9.0.1] 0, [10.9.0.2] 0, team 9200")
 	c.Must(report(101, 1, taskstate.Failed))
 	check("after the last task", "")
+}
+
+func TestWithheldNamesResolveOnlyInTheNetworksOfTheFormerTeam(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t.Fatalf, 1, 0, 1)
+	aliases, own := []string{"Pay.example.com", "shop-api"}, clustertest.ID(71).Bytes()
+	revision := putAliases(50, 1, &modelv1.NetworkMembership{Network: clustertest.ID(70).Bytes(), Aliases: aliases}, &modelv1.NetworkMembership{Network: own, Aliases: aliases})
+	revision.GetPutRevision().Template.Container = &modelv1.ContainerSpec{Hostname: "DB"}
+	service := clustertest.PutService(50, "shop_web", 1)
+	service.GetPutService().WithheldNames = &modelv1.WithheldNames{Aliases: []string{"pay.example.com"}, Hostnames: []string{"db"}, OwnNetworks: [][]byte{own}}
+	c.Must(clustertest.PutNetwork(71, false), service, revision, clustertest.CreateTask(101, 50, 1, 70, 71))
+	s := follow(t, New(c.Store), 1, featurelevel.Fourth)()
+	m, task := s.GetServices()[0].GetMemberships(), s.GetTasks()[0]
+	if got, want := fmt.Sprint(m[0].GetAliases(), m[1].GetAliases(), task.GetHostname(), task.GetTeamHostname()), "[shop-api] [Pay.example.com shop-api DB]"; got != want {
+		t.Errorf("got the names %s, want %s", got, want)
+	}
 }
