@@ -8,23 +8,39 @@ import (
 	"crypto/sha256"
 	"crypto/sha512"
 	"crypto/x509"
-	"encoding/pem"
+	"encoding/base64"
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
+	"strings"
 )
 
 // A key for RSA with fewer or more bits is refused.
 const minRSABits, maxRSABits = 2048, 8192
 
-// DecodeKey returns the public key in a file of "cosign generate-key-pair" or "cosign public-key". Its errors do not quote the
-// file, which can be a private key.
+// pemBlock matches the type and the content of a block of PEM, wherever its lines begin and end.
+var pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END `)
+
+// DecodeKey returns the public key in a file of "cosign generate-key-pair" or "cosign public-key". The key may be indented or on
+// one line, as in a copy from YAML or JSON. Its errors do not quote the file, which can be a private key.
 func DecodeKey(file []byte) ([]byte, error) {
-	block, rest := pem.Decode(file)
-	if second, _ := pem.Decode(rest); block == nil || block.Type != "PUBLIC KEY" || second != nil {
+	blocks := pemBlock.FindAllStringSubmatch(string(file), -1)
+	switch {
+	case slices.ContainsFunc(blocks, func(b []string) bool { return slices.Contains(strings.Fields(b[1]), "PRIVATE") }):
+		return nil, errors.New("the file has a private key: want only its public key")
+	case len(blocks) > 1:
+		return nil, fmt.Errorf("the file has %d keys or certificates: want one public key in each file", len(blocks))
+	case len(blocks) == 0 || blocks[0][1] != "PUBLIC KEY":
 		return nil, errors.New(`want one public key in PEM, which begins with "-----BEGIN PUBLIC KEY-----"`)
 	}
-	_, err := parseKey(block.Bytes)
-	return block.Bytes, err
+	lines := strings.Fields(strings.NewReplacer(`\n`, " ", `\r`, " ").Replace(blocks[0][2]))
+	der, err := base64.StdEncoding.DecodeString(strings.Join(lines, ""))
+	if err != nil {
+		return nil, errors.New("the public key is damaged: want only base64 between its first and last line")
+	}
+	_, err = parseKey(der)
+	return der, err
 }
 
 func parseKey(der []byte) (crypto.PublicKey, error) {

@@ -143,3 +143,22 @@ func TestTheErrorAboutAKeyDoesNotQuoteIt(t *testing.T) {
 		t.Errorf("got %v, want a refusal without the key", err)
 	}
 }
+
+func TestAKeyIsReadInAnyLayoutAndOtherFilesAreNamed(t *testing.T) {
+	key, want := string(imagetrusttest.Key(t, "p256")), rule(t, "*", "p256").GetSigners()[0].GetPublicKey()
+	for _, lineEnd := range []string{"\n    ", "\r\n\t", " ", "", `\n`} {
+		if got, err := DecodeKey([]byte(strings.ReplaceAll("key:\n"+key, "\n", lineEnd))); err != nil || string(got) != string(want) {
+			t.Errorf("lines that end with %q: got %x, %v", lineEnd, got, err)
+		}
+	}
+	for reason, file := range map[string]string{
+		"has 2 keys":          key + key,
+		"has a private key":   strings.ReplaceAll(key, "PUBLIC", "ENCRYPTED SIGSTORE PRIVATE"),
+		"damaged":             strings.Replace(key, "\n", "\n> ", 1),
+		"want one public key": strings.ReplaceAll(key, "PUBLIC KEY", "CERTIFICATE"),
+	} {
+		if _, err := DecodeKey([]byte(file)); err == nil || !strings.Contains(err.Error(), reason) {
+			t.Errorf("got %v, want %q", err, reason)
+		}
+	}
+}
