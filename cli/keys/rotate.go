@@ -27,7 +27,7 @@ type Job struct {
 	Tokens bool
 	// UnlockKeys rotates the unlock key and stores it, unless it is nil.
 	UnlockKeys UnlockKeyStore
-	// Root rotates the root with this request, unless it is nil. A rotation in progress is followed as it is.
+	// Root rotates the root with this request, unless it is nil. A rotation in progress keeps its deadline and policy.
 	Root *controlv1.RotateRootRequest
 
 	root     *controlv1.RootView // the newest one
@@ -136,11 +136,15 @@ func (j *Job) beginRotation(ctx context.Context, atStart *controlv1.RootView) er
 		if err := j.readRoot(ctx); err != nil {
 			return err
 		}
+		msg := j.Root
 		if j.root.GetRotation() != nil || !bytes.Equal(j.root.GetLast().GetId(), atStart.GetLast().GetId()) {
 			j.API.Streams().Info("following the root rotation that has already begun, with its own deadline and policy")
-			return nil
+			if !j.root.GetRotation().GetWaitsForLogins() {
+				return nil
+			}
+			msg = &controlv1.RotateRootRequest{RequestId: msg.GetRequestId()} // ends only that wait, which can take days
 		}
-		resp, err := call(ctx, j, conn.Change, controlv1.ControlClient.RotateRoot, j.Root)
+		resp, err := call(ctx, j, conn.Change, controlv1.ControlClient.RotateRoot, msg)
 		if !conn.RetriesConflict(err, try) {
 			j.root = cmp.Or(resp.GetRoot(), j.root)
 			return err

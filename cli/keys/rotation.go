@@ -59,6 +59,8 @@ func (rot *Rotation) Show(v *controlv1.RootView) error {
 	switch {
 	case v.GetRotation() != nil && l.Overdue:
 		s.Warn("a root rotation is in progress and its deadline has passed; it waits for " + l.names())
+	case v.GetRotation().GetWaitsForLogins():
+		s.Info("a scheduled root rotation is in progress (%s, %d of %d nodes have renewed); show what it waits for with: ctl swarm ca --format json", l.State, l.Renewed, l.Nodes)
 	case v.GetRotation() != nil:
 		s.Info("a root rotation is in progress (%s, %d of %d nodes have renewed); show the progress with: ctl swarm ca --rotate", l.State, l.Renewed, l.Nodes)
 	case l.Behind > 0:

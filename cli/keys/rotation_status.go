@@ -78,6 +78,7 @@ func newCALine(v *controlv1.RootView) caLine {
 	} else if e := v.GetLast(); e != nil {
 		l.State, l.Rotation = outcomeNames[e.GetOutcome()], hex.EncodeToString(e.GetId())
 		l.Started, l.Ended = formatter.Time(e.GetStartedAt()), formatter.Time(e.GetEndedAt())
+		l.Nodes, l.Trusting, l.Renewed, l.Users, l.UsersRenewed = e.GetNodes(), e.GetTrusting(), e.GetRenewed(), e.GetUsers(), e.GetUsersRenewed()
 		l.Behind, l.Stragglers = e.GetLeftBehind(), newStragglers(e.GetStragglers())
 	}
 	return l

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/ca/issue/cfssltest"
 	"github.com/skep-project/skep/cli/contextstore"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/testenv"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -240,6 +241,29 @@ func TestARotationFromAClockThatWasAheadShutsNobodyOut(t *testing.T) {
 		}
 		if err := c.jobWith(user).run(readRoot); err != nil {
 			c.t.Errorf("a user after the correction: %v", err)
+		}
+	})
+}
+
+func TestAScheduledRotationWaitsForAnIdleLoginUntilItsEndOrARequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, &modelv1.ClusterSpec{ManagerCertExpiry: int64(3 * month)})[0]
+		p := m.addPlatform(modelv1.UserRole_USER_ROLE_ROTATOR)
+		m.updateSettings(&modelv1.ClusterSpec{RootRotation: int64(month)})
+		for _, requested := range []bool{false, true} {
+			m.stayOff(time.Until(clusterspec.NextRootRotation(m.record())) - 5*time.Minute)
+			returns, idle := p.login(), p.login()
+			m.stayOff(5 * time.Minute)
+			m.stayOff(20 * time.Minute)
+			if err := returns.run(readRoot); err != nil || !m.inPhase(inRenew) {
+				t.Fatalf("a login that was idle for 20 minutes: %v, with the rotation %v", err, m.root().GetRotation())
+			}
+			if begin := time.Now(); !requested {
+				m.stayOff(time.Until(idle.identity().NotAfter))
+			} else if got := returns.rotate(nil, unharmed); got.ExitCode != 0 || got.Nodes != 1 || got.Renewed != 1 || time.Since(begin) > time.Minute {
+				t.Errorf("the job has ended after %v with %+v, want one renewed node at once", time.Since(begin), got)
+			}
+			c.until(time.Minute, "the end of the rotation", func() bool { return m.rotated(done) })
 		}
 	})
 }

@@ -68,6 +68,7 @@ func (s fusedStore) Store(ctx context.Context, unlockKeys []string) error {
 type jobResult struct {
 	State, Rotation, Error string
 	Rotated                []string
+	Nodes, Renewed         int
 	ExitCode               int `json:"exit_code"`
 	killed                 bool
 }

@@ -18,7 +18,7 @@ const (
 	trustTimeout = time.Minute
 	// renewalSpread is the time over which renewals are spread, for each node.
 	renewalSpread = 5 * time.Millisecond
-	// loginTimeout is the longest time for which a rotation waits for a login. Then the login ends with the previous root, and its
+	// loginTimeout is the longest time for which a requested rotation waits for a login. Then the login ends with the previous root, and its
 	// holder logs in again.
 	loginTimeout = 10 * time.Minute
 	// tokenOverlap is the time for which the old default join tokens stay valid after a
@@ -84,6 +84,9 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 		root.Trust++
 		root.Last = &modelv1.RootRotationEnd{Id: r.GetId(), Outcome: outcome, StartedAt: r.GetStartedAt(), EndedAt: now.UnixNano(),
 			Stragglers: c.stragglers, LeftBehind: c.behind}
+		if last := root.GetLast(); featurelevel.OfCluster(cl) >= featurelevel.Fifth {
+			last.Nodes, last.Trusting, last.Renewed, last.Users, last.UsersRenewed = c.nodes, c.trusting, c.renewed, c.users, c.usersRenewed
+		}
 		root.Rotation = nil
 	}}
 }

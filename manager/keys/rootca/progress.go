@@ -27,11 +27,14 @@ type goal struct {
 	// unsigned is true while the new root does not sign yet. Then nodes only have to
 	// trust it.
 	unsigned bool
+	// waitsForLogins is true if loginTimeout does not apply.
+	waitsForLogins bool
 }
 
 // goalOf returns the goal of the rotation's current phase.
 func goalOf(r *modelv1.RootCA) goal {
 	g := goal{issuer: ca.RootDigest(target(r.GetRotation())), unsigned: r.GetRotation().GetPhase() == phaseTrust}
+	g.waitsForLogins = r.GetRotation().GetWaitsForLogins()
 	if b, err := ca.ParseBundle(r.GetCertificates()); err == nil { // apply rejects invalid bundles
 		g.bundle = b.Digest()
 	}
@@ -144,9 +147,10 @@ func withDetail(detail string) string {
 }
 
 // mustRenew reports whether the rotation waits for a user's certificate. It ignores expired
-// ones, and logins after loginTimeout. Certificates expire by the clock, which the log time now can be ahead of.
+// ones, and in a requested rotation logins after loginTimeout.
+// Certificates expire by the clock, which the log time now can be ahead of.
 func mustRenew(root *modelv1.RootCA, u *modelv1.User, now, clock time.Time) bool {
-	if r := root.GetRotation(); u.GetLogin() != nil && now.UnixNano() >= min(r.GetPhaseAt()+int64(loginTimeout), r.GetDeadline()) {
+	if r := root.GetRotation(); u.GetLogin() != nil && !r.GetWaitsForLogins() && now.UnixNano() >= min(r.GetPhaseAt()+int64(loginTimeout), r.GetDeadline()) {
 		return false
 	}
 	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > clock.UnixNano() && store.Trusted(root, u.GetCurrent().GetIssuer())
@@ -222,14 +226,20 @@ func (c *count) user(g goal, u *modelv1.User) {
 		c.usersRenewed++
 		return
 	}
-	if u.GetLogin() != nil {
-		c.addStraggler(&modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(),
-			Reason: fmt.Sprintf("login with a certificate of the previous root: its next command renews it, and the rotation waits at most %.0f minutes", loginTimeout.Minutes())})
-		return
-	}
+	c.addStraggler(&modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(), Reason: g.userReason(u)})
+}
+
+// userReason says how the wait for a user ends.
+func (g goal) userReason(u *modelv1.User) string {
+	const login = "login with a certificate of the previous root: its next command renews it, and the rotation waits at most"
 	until := time.Unix(0, u.GetCurrent().GetNotAfter()).UTC().Format(time.RFC3339)
-	c.addStraggler(&modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(),
-		Reason: fmt.Sprintf("certificate of the previous root, valid until %s: run ctl user renew as this user, or ctl user renew %s -o FILE as an admin", until, u.GetName())})
+	switch {
+	case u.GetLogin() == nil:
+		return fmt.Sprintf("certificate of the previous root, valid until %s: run ctl user renew as this user, or ctl user renew %s -o FILE as an admin", until, u.GetName())
+	case g.waitsForLogins:
+		return login + " until its end at " + until
+	}
+	return fmt.Sprintf("%s %.0f minutes", login, loginTimeout.Minutes())
 }
 
 func (c *count) addStraggler(s *modelv1.RootStraggler) {
@@ -253,7 +263,7 @@ func View(snap *store.Snapshot) *controlv1.RootView {
 	out.Rotation = &controlv1.RotationView{
 		Id: r.GetId(), Phase: r.GetPhase(), Target: target(r), StartedAt: r.GetStartedAt(), Deadline: r.GetDeadline(),
 		OnStraggler: r.GetOnStraggler(), By: r.GetBy(), Nodes: c.nodes, Trusting: c.trusting, Renewed: c.renewed,
-		Users: c.users, UsersRenewed: c.usersRenewed, Stragglers: c.stragglers, Behind: c.behind,
+		Users: c.users, UsersRenewed: c.usersRenewed, Stragglers: c.stragglers, Behind: c.behind, WaitsForLogins: r.GetWaitsForLogins(),
 	}
 	return out
 }

@@ -95,8 +95,10 @@ func Begin(c *modelv1.Cluster, msg *controlv1.RotateRootRequest, next Next, by s
 	return CheckSchedule(c)
 }
 
-// updatePolicy changes the deadline and the policy of a rotation, if they are set.
+// updatePolicy changes the deadline and the policy of a rotation, if they are set. A caller now waits for the rotation, so
+// it no longer waits for the end of logins.
 func updatePolicy(r *modelv1.RootRotation, deadline int64, policy modelv1.StragglerPolicy, at int64) {
+	r.WaitsForLogins = false
 	if deadline != 0 {
 		r.Deadline = at + deadline
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/keys"
@@ -56,7 +57,7 @@ func isDue(c *modelv1.Cluster, now time.Time) bool {
 	return err == nil
 }
 
-// StartScheduled starts a rotation if one is due. It has the default policy, so it waits for every node and user. create
+// StartScheduled starts a rotation if one is due. It has the default policy, so it waits for every node, user and login. create
 // returns the next root.
 func StartScheduled(ctx context.Context, db *store.DB, log *slog.Logger, create func(context.Context, *modelv1.Cluster, *controlv1.RotateRootRequest) (Next, error)) error {
 	snap := db.Snapshot()
@@ -77,6 +78,7 @@ func StartScheduled(ctx context.Context, db *store.DB, log *slog.Logger, create 
 			if err := Begin(c, msg, next, scheduledBy, tx.Base().Now().UnixNano()); err != nil {
 				return err
 			}
+			c.Root.Rotation.WaitsForLogins = featurelevel.OfCluster(c) >= featurelevel.Fifth
 			return tx.PutCluster(c)
 		}}
 	})
