@@ -26,7 +26,7 @@ func rm(s *iostreams.Streams) *cli.Command {
 			return err
 		},
 	}.Command(s)
-	cmd.Flags = append(cmd.Flags, &cli.StringFlag{Name: "subject", Usage: "in place of users: end all logins whose token had `SUBJECT` as its claim sub or email"})
+	cmd.Flags = append(cmd.Flags, &cli.StringFlag{Name: "subject", Usage: "in place of users: end all logins whose token had `SUBJECT` as its claim sub, email, preferred_username, upn or oid"})
 	removeUsers := cmd.Action
 	cmd.Action = func(c *cli.Context) error {
 		if c.IsSet("subject") {

@@ -13,8 +13,17 @@ import (
 // maxRecorded limits the claims that a login keeps for the audit trail. Further ones are left out.
 const maxRecorded = 13
 
+// personClaims name a person beside "sub", which can be opaque. A token of Entra ID can lack "email".
+var personClaims = []string{"email", "preferred_username", "upn", "oid"}
+
 // tracedClaims name the person, the run and the commit behind a login.
-var tracedClaims = []string{"email", "actor", "user_login", "run_id", "pipeline_id", "sha", "kubernetes.io.pod.name"}
+var tracedClaims = slices.Concat(personClaims, []string{"actor", "user_login", "run_id", "pipeline_id", "sha", "kubernetes.io.pod.name"})
+
+// BelongsTo reports whether the token of a login had a name as its subject, or in upper or lower case as a name of its person.
+// People can choose some of these names, so the result must not give access. name must not be empty.
+func BelongsTo(l *modelv1.Login, name string) bool {
+	return l.GetSubject() == name || slices.ContainsFunc(personClaims, func(claim string) bool { return strings.EqualFold(l.GetClaims()[claim], name) })
+}
 
 // Match returns the user for a token: the roles of all rules of the issuer that allow it, and their origin. The caller adds
 // the id, the name, the end and the certificate.

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -198,7 +197,7 @@ func (s *Server) repeatLogin(ctx context.Context, tx *store.Tx, u *modelv1.User,
 }
 
 func errUsed() error {
-	return refuseToken(errors.New("it was used before"), `get a new token; if you have not used this one, tell an admin: "ctl user ls" shows the login that it gave`)
+	return refuseToken(errors.New("it was used before"), `get a new token, in GitLab by running the job again; if you have not used this one, tell an admin: "ctl user ls" shows the login that it gave`)
 }
 
 // markToken records the use of a token, and refuses a second one.
@@ -263,7 +262,7 @@ func (s *Server) Logout(ctx context.Context, _ *controlv1.LogoutRequest) (*contr
 	return &controlv1.LogoutResponse{}, err
 }
 
-// EndLogins ends the logins with a subject or an e-mail address.
+// EndLogins ends the logins with a subject, or with another name of a person.
 func (s *Server) EndLogins(ctx context.Context, msg *controlv1.EndLoginsRequest) (*controlv1.EndLoginsResponse, error) {
 	subject, resp := msg.GetSubject(), &controlv1.EndLoginsResponse{}
 	if subject == "" {
@@ -271,9 +270,7 @@ func (s *Server) EndLogins(ctx context.Context, msg *controlv1.EndLoginsRequest)
 	}
 	for n := store.MaxEndedLogins; n == store.MaxEndedLogins; resp.Ended += uint32(n) {
 		_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) (err error) {
-			n, err = tx.EndLogins(func(u *modelv1.User) bool {
-				return u.GetLogin().GetSubject() == subject || strings.EqualFold(u.GetLogin().GetClaims()["email"], subject)
-			})
+			n, err = tx.EndLogins(func(u *modelv1.User) bool { return login.BelongsTo(u.GetLogin(), subject) })
 			return err
 		})
 		if err != nil {

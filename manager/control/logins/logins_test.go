@@ -366,3 +366,16 @@ func TestOneAddressCannotUseUpTheRate(t *testing.T) {
 		w.want(w.login("job"), "")
 	})
 }
+
+func TestEachNameOfAPersonEndsTheirLogins(t *testing.T) {
+	inWorld(t, featurelevel.Fourth, func(w *world) {
+		w.allow(w.spec(), "opaque", "other")
+		w.want(w.login("other"), "")
+		for _, claim := range []string{"email", "preferred_username", "upn", "oid"} {
+			w.want(w.send(claim, w.provider.Sign(logintest.Claims{"sub": "opaque", claim: "Dev@example.com", "aud": ca.JobAudience(swarmtest.Num(200))})), "")
+			if resp, err := w.server.EndLogins(w.Ctx(), &controlv1.EndLoginsRequest{Subject: "dev@example.com"}); resp.GetEnded() != 1 {
+				w.Errorf("%s: %d logins have ended, %v; want 1", claim, resp.GetEnded(), err)
+			}
+		}
+	})
+}
