@@ -419,8 +419,11 @@ func (c *Conn) allFailedError(errs []error) error {
 		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the swarm has another root CA: %s", strings.Join(why, "; ")),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", name))
 	}
-	return iostreams.UnreachableError("select another manager with --host tcp://ADDRESS:2377, or run ctl on the host of a manager",
-		"no manager of the swarm answers: %s", strings.Join(why, "; "))
+	hint := "select another manager with --host tcp://ADDRESS:2377, or run ctl on the host of a manager"
+	if c.remote.UserContext.Login != nil {
+		hint = `if the swarm was restored or has new managers, run "ctl login"; else ` + hint
+	}
+	return iostreams.UnreachableError(hint, "no manager of the swarm answers: %s", strings.Join(why, "; "))
 }
 
 // isOtherRoot reports whether a handshake has failed because one side lacks the root of the other. That is the client after a

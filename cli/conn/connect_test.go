@@ -106,3 +106,13 @@ func TestRemoteManagerNeedsContext(t *testing.T) {
 		t.Errorf("without a context: %v", err)
 	}
 }
+
+func TestALoginThatMeetsOtherManagersIsToldToLogInAgain(t *testing.T) {
+	t.Parallel()
+	a := &attempt{host: Host{Address: "m1:2377"}, who: testContext(time.Now().Add(time.Hour)), err: errors.New("node x answers, want y")}
+	a.who.Login = &contextstore.Login{}
+	err := (&Conn{hosts: []Host{a.host}}).WithRemote(Remote{UserContext: a.who}).allFailedError([]error{a.explain(errdefs.ErrUnavailable)})
+	if e, ok := errors.AsType[*iostreams.Error](err); !ok || e.Code != iostreams.ExitUnreachable || !strings.Contains(e.Hint, "ctl login") {
+		t.Errorf("got %#v, want the hint to log in", err)
+	}
+}

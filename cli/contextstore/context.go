@@ -59,6 +59,8 @@ type Login struct {
 	Issuer string `json:"issuer,omitempty"`
 	// Provider describes where that issuer has sent the person. The next login accepts no other.
 	Provider string `json:"provider,omitempty"`
+	// TokenSHA256 is the hash of the token, in hex. A job that logs in again with that token keeps this login.
+	TokenSHA256 string `json:"token_sha256,omitempty"`
 }
 
 // New creates a context from the certificate that a manager issued for key.

@@ -55,14 +55,21 @@ func (r *request) chooseContext(cluster id.ID) error {
 	}
 	switch who, err := r.store.Get(r.name); {
 	case errors.Is(err, fs.ErrNotExist):
-		return r.store.CheckWritable()
+		return r.checkStore()
 	case err != nil:
 		return iostreams.WithHint(err, "choose another name with --name")
 	case isLoginTo(who, cluster):
 		r.previous = who.Login
-		return r.store.CheckWritable()
+		return r.checkStore()
 	}
 	return iostreams.WithHint(fmt.Errorf("login: context %s already exists, and is no login to this swarm", r.name), "choose another name with --name, or remove it first: ctl context rm "+r.name)
+}
+
+func (r *request) checkStore() error {
+	if err := r.store.CheckWritable(); err != nil {
+		return iostreams.WithHint(err, "set XDG_CONFIG_HOME to a directory that this user can write")
+	}
+	return nil
 }
 
 func isLoginTo(who *contextstore.Context, cluster id.ID) bool {

@@ -8,6 +8,7 @@ package login
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -148,7 +149,13 @@ func (r *request) run(ctx context.Context) error {
 	}
 	limited, stop = context.WithTimeout(ctx, r.timeout)
 	defer stop()
+	record.TokenSHA256 = fmt.Sprintf("%x", sha256.Sum256(token.Reveal()))
 	issued, err := r.swarm.Exchange(limited, token, key)
+	if errdefs.IsPermissionDenied(err) { // only now, because a reusable token gives a login with a later end
+		if who := r.liveLogin(limited, record.TokenSHA256); who != nil {
+			return r.use(who, who.Credential.Identity.NotAfter)
+		}
+	}
 	if err != nil {
 		return explain(ctx, err)
 	}
@@ -165,6 +172,21 @@ func (r *request) run(ctx context.Context) error {
 		r.endReplaced(ctx, replaced, who)
 	}
 	return nil
+}
+
+// liveLogin returns the context if its login is from the token with a hash, and the swarm still accepts it; else nil. GitLab gives
+// a job one token, however often its script logs in.
+func (r *request) liveLogin(ctx context.Context, tokenSHA256 string) *contextstore.Context {
+	who, err := r.store.Get(r.name)
+	if err != nil || who.Login == nil || who.Login.TokenSHA256 != tokenSHA256 {
+		return nil
+	}
+	api := conn.New(r.s, conn.Managers(who)).WithRemote(conn.Remote{Name: r.name, UserContext: who})
+	defer api.Close()
+	if _, err := conn.ReadForChange(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{}); err != nil {
+		return nil
+	}
+	return who
 }
 
 // endTimeout limits the attempt to end a replaced login.
@@ -226,6 +248,11 @@ func (r *request) save(who *contextstore.Context, ends time.Time) error {
 	if err := r.store.Replace(r.name, who); err != nil {
 		return err
 	}
+	return r.use(who, ends)
+}
+
+// use makes the stored context the current one, and reports its login.
+func (r *request) use(who *contextstore.Context, ends time.Time) error {
 	if err := r.store.Use(r.name); err != nil {
 		return err
 	}

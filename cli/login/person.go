@@ -60,6 +60,10 @@ func (r *request) checkProvider(provider string) error {
 	if r.previous == nil || r.previous.Provider == "" || r.previous.Provider == provider {
 		return nil
 	}
+	if r.issuer != "" && r.issuer != r.previous.Issuer {
+		return iostreams.WithHint(fmt.Errorf("login: context %s is for issuer %s, and issuer %s has another provider or client: %.300s", r.name, r.previous.Issuer, r.issuer, provider),
+			fmt.Sprintf("give it a context of its own: ctl login --name NAME --issuer %s %s", r.issuer, r.previous.Address))
+	}
 	return iostreams.WithHint(fmt.Errorf("login: the swarm now names the provider %.300s, and the last login used %.300s", provider, r.previous.Provider),
 		fmt.Sprintf(`ask an admin whether that is intended, and for the address; then run "ctl --context %s logout" and "ctl login ADDRESS"`, r.name))
 }
@@ -78,6 +82,9 @@ func (r *request) personToken(ctx context.Context, issuer *modelv1.IssuerSpec, n
 		return sealed.Secret{}, ctx.Err()
 	case limited.Err() != nil:
 		return sealed.Secret{}, iostreams.WithHint(fmt.Errorf("login: gave up after %v waiting for the browser", personTimeout), "without a browser on this machine, use: ctl login --device")
+	case refusalCode(err) == "invalid_scope":
+		return sealed.Secret{}, iostreams.WithHint(fmt.Errorf("login: issuer %s: %w", issuer.GetName(), withoutBody(err)),
+			"an admin can name the scopes that the client has: ctl issuer update --scope email --scope profile "+issuer.GetName())
 	case err != nil:
 		return sealed.Secret{}, fmt.Errorf("login: issuer %s: %w", issuer.GetName(), withoutBody(err))
 	}
@@ -107,7 +114,7 @@ func (r *request) authorize(ctx context.Context, issuer *modelv1.IssuerSpec, non
 	}
 	ctx = context.WithValue(ctx, oauth2.HTTPClient, web)
 	if r.device {
-		return r.deviceFlow(ctx, conf)
+		return r.deviceFlow(ctx, web, conf)
 	}
 	return r.browserFlow(ctx, conf, issuer, nonce)
 }
@@ -121,27 +128,6 @@ func scopes(issuer *modelv1.IssuerSpec, provider *oidc.Provider) []string {
 	return append([]string{"openid"}, slices.DeleteFunc(slices.Clone(asked), func(scope string) bool { return scope == "openid" })...)
 }
 
-// deviceFlow shows a code, and waits until the user has entered it on any machine (RFC 8628).
-func (r *request) deviceFlow(ctx context.Context, conf *oauth2.Config) (*oauth2.Token, error) {
-	if conf.Endpoint.DeviceAuthURL == "" {
-		return nil, errors.New("the provider has no device flow")
-	}
-	var secret []oauth2.AuthCodeOption
-	if conf.ClientSecret != "" {
-		secret = append(secret, oauth2.SetAuthURLParam("client_secret", conf.ClientSecret))
-	}
-	code, err := conf.DeviceAuth(ctx, secret...)
-	if err != nil {
-		return nil, err
-	}
-	r.s.Info("open %.500s in a browser, and enter the code %.50s", code.VerificationURI, code.UserCode)
-	answer, err := conf.DeviceAccessToken(ctx, code)
-	if err != nil && !code.Expiry.IsZero() && !time.Now().Before(code.Expiry) {
-		return nil, errors.New("the code has expired")
-	}
-	return answer, err
-}
-
 // withoutBody returns an error of oauth2 without the provider's answer, which can contain anything.
 func withoutBody(err error) error {
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
@@ -153,10 +139,19 @@ func withoutBody(err error) error {
 	return err
 }
 
-// providerError returns the error in the parameters of an answer (RFC 6749, sections 4.1.2.1 and 5.2).
-func providerError(answer url.Values) error {
+// A providerError is the error in the parameters of an answer (RFC 6749, sections 4.1.2.1 and 5.2).
+type providerError url.Values
+
+func (e providerError) Error() string {
+	answer := url.Values(e)
 	if text := answer.Get("error_description"); text != "" {
-		return fmt.Errorf("the provider refuses with %.50s: %.300s", answer.Get("error"), text)
+		return fmt.Sprintf("the provider refuses with %.50s: %.300s", answer.Get("error"), text)
 	}
-	return fmt.Errorf("the provider refuses with %.50s", answer.Get("error"))
+	return fmt.Sprintf("the provider refuses with %.50s", answer.Get("error"))
+}
+
+// refusalCode returns the code with which a provider has refused a request, or "".
+func refusalCode(err error) string {
+	answer, _ := errors.AsType[providerError](withoutBody(err))
+	return url.Values(answer).Get("error")
 }

@@ -2,9 +2,11 @@ package login
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/contextstore"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/oidc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -36,5 +38,21 @@ func TestOnlyGivenOrListedScopesAreRequested(t *testing.T) {
 	}
 	if got := scopes(&modelv1.IssuerSpec{Scopes: []string{"roles", "openid"}}, provider); !slices.Equal(got, []string{"openid", "roles"}) {
 		t.Errorf("with --scope: got %q", got)
+	}
+}
+
+func TestASecondIssuerNeedsItsOwnContext(t *testing.T) {
+	t.Parallel()
+	r := &request{issuer: "tv", previous: &contextstore.Login{Issuer: "corp", Provider: "a", Address: "root@m1"}}
+	if err := r.checkProvider("b"); !strings.HasSuffix(hintOf(err), "ctl login --name NAME --issuer tv root@m1") {
+		t.Errorf("got %v with the hint %q, want --name", err, hintOf(err))
+	}
+}
+
+func TestAUserWithoutAHomeLearnsWhereContextsGo(t *testing.T) {
+	t.Parallel()
+	r := &request{name: "m1", store: contextstore.Open(func(string) string { return "" })}
+	if err := r.chooseContext(id.New()); !strings.Contains(hintOf(err), "XDG_CONFIG_HOME") {
+		t.Errorf("got %v with the hint %q, want XDG_CONFIG_HOME", err, hintOf(err))
 	}
 }
