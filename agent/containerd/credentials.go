@@ -7,6 +7,7 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -99,7 +100,7 @@ func (c credentials) refusalText(registry string, answer statusError) string {
 	case c.host != "":
 		client, why = "the token", "it is wrong or has expired, or it does not allow pulls from the repository"
 	}
-	hint := loginHint(registry)
+	hint := phrase.RegistryLoginHint(registry)
 	switch {
 	case answer.code == http.StatusForbidden && answer.message != "": // can be a policy or a firewall
 		why, hint = answer.Error(), "if that is about the login, "+hint

@@ -40,9 +40,8 @@ func registryClient(t *testing.T, limits *rateLimits, user string, answer func(*
 	}}}
 	transport := c.Transport.(*http.Transport)
 	t.Cleanup(transport.CloseIdleConnections)
-	if err := withTimeouts(c, limits, user); err != nil {
-		t.Fatal(err)
-	}
+	setTimeouts(transport)
+	c.Transport = noRetryTransport{transport, limits, user}
 	return c
 }
 

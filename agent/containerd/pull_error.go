@@ -68,6 +68,7 @@ func registryAway(err error) error { return taskstate.Reject(awayError{err}) }
 // Of a URL, the error has only the host: whoever sees a signed URL can download a private layer with it.
 func pullError(ref string, creds credentials, err error) error {
 	var (
+		inside screening
 		late   timeoutError
 		limit  rateLimit
 		store  statusError
@@ -79,10 +80,13 @@ func pullError(ref string, creds credentials, err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("pull image %s: %w", ref, context.Canceled)
+	case errors.As(err, &inside):
+		return registryAway(phrase.RegistryErrorf(image, `%s %w; if that is a part of the registry, add [host.%.200q] with capabilities = ["push"] to %s`,
+			at, inside, inside.origin, filepath.Join(hostsfile.DefaultDir, at, hostsfile.Name)))
 	case errors.As(err, &late):
 		return registryAway(phrase.RegistryErrorf(image, "%w", late))
 	case errors.As(err, &limit):
-		return registryAway(phrase.RegistryErrorf(image, "%w; a user who is logged in may pull more: %s", limit, loginHint(at)))
+		return registryAway(phrase.RegistryErrorf(image, "%w; a user who is logged in may pull more: %s", limit, phrase.RegistryLoginHint(at)))
 	case errors.As(err, &store):
 		return registryAway(phrase.RegistryErrorf(image, "%s keeps its layers in a store, and %w", at, store))
 	case errors.As(err, &dialed) && dialed.Op == "dial" && dialed.Net != "unix":
@@ -119,11 +123,6 @@ func answerError(ref string, creds credentials, answer statusError) error {
 		return registryAway(phrase.RegistryErrorf(image, "%w", answer))
 	}
 	return registryAway(phrase.RegistryErrorf(image, "%s: %w", at, answer))
-}
-
-// loginHint returns the hint how a service gets credentials for a registry.
-func loginHint(registry string) string {
-	return fmt.Sprintf(`log in with "docker login %s", then "ctl service update --with-registry-auth SERVICE"`, registry)
 }
 
 // tlsHint returns the end of the error of a request that a setting in hosts.toml cures; else "".

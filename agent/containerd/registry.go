@@ -74,15 +74,46 @@ func (r timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 // resolver returns a resolver that uses containerd's hosts.toml files.
 func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resolver {
 	last := &lastHost{}
-	hosts := creds.withBearer(last.among(hostsfile.Hosts(ctx, r.cfg.RunDir, config.HostOptions{
-		HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
-		Credentials:  creds.forHost,
-		UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },
-	})))
-	return timeoutResolver{
-		Resolver: docker.NewResolver(docker.ResolverOptions{Hosts: hosts}), last: last,
-		alone: docker.NewResolver(docker.ResolverOptions{Hosts: onlyLast(hosts)}),
+	hosts := r.registryHosts(ctx, creds, last)
+	return timeoutResolver{Resolver: newResolver(hosts), last: last, alone: newResolver(onlyLast(hosts))}
+}
+
+// registryHosts returns the clients for all requests to a registry, with its login and with limits for times and destinations.
+func (r *Runtime) registryHosts(ctx context.Context, creds credentials, last *lastHost) docker.RegistryHosts {
+	allowed := &destinations{}
+	return creds.withBearer(last.among(allowed.allowHosts(hostsfile.Hosts(ctx, r.cfg.RunDir, config.HostOptions{
+		HostDir:     config.HostDirFromRoot(r.cfg.HostsDir),
+		Credentials: creds.forHost,
+		UpdateClient: func(c *http.Client) error {
+			if t, ok := c.Transport.(*http.Transport); ok { // else a copy of a client that already has the limits
+				c.Transport = noRetryTransport{allowed.screen(t), &r.limits, creds.digest()}
+				setTimeouts(t)
+			}
+			return nil
+		},
+	}))))
+}
+
+func newResolver(hosts docker.RegistryHosts) remotes.Resolver {
+	return repositoryResolver{docker.NewResolver(docker.ResolverOptions{Hosts: hosts})}
+}
+
+// A repositoryResolver fetches the parts of an image only from its repository. The publisher writes the descriptors, and containerd
+// would call their URLs, and use any text of a digest as a path.
+type repositoryResolver struct{ remotes.Resolver }
+
+func (r repositoryResolver) Fetcher(ctx context.Context, ref string) (remotes.Fetcher, error) {
+	fetcher, err := r.Resolver.Fetcher(ctx, ref)
+	if err != nil {
+		return nil, err
 	}
+	return remotes.FetcherFunc(func(ctx context.Context, desc imagespec.Descriptor) (io.ReadCloser, error) {
+		if err := desc.Digest.Validate(); err != nil {
+			return nil, fmt.Errorf("digest %.100q of one of its parts: %w", desc.Digest, err)
+		}
+		desc.URLs = nil
+		return fetcher.Fetch(ctx, desc)
+	}), nil
 }
 
 // A lastHost is the last host that knows the images of a registry. It has more time to answer
@@ -139,13 +170,8 @@ func (t lastTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// withTimeouts adds time limits to a registry client. It also makes the client respect the
-// registry's rate limits, which depend on the credentials.
-func withTimeouts(c *http.Client, limits *rateLimits, credentials string) error {
-	t, ok := c.Transport.(*http.Transport)
-	if !ok {
-		return nil // a copy of a client that already has the limits
-	}
+// setTimeouts sets the time limits of a transport to a registry.
+func setTimeouts(t *http.Transport) {
 	dial := t.DialContext
 	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		timeout, checks := ctx.Value(existenceCheck{}).(time.Duration)
@@ -162,8 +188,6 @@ func withTimeouts(c *http.Client, limits *rateLimits, credentials string) error 
 	}
 	t.TLSHandshakeTimeout = tlsTimeout
 	t.ResponseHeaderTimeout = firstByteTimeout
-	c.Transport = noRetryTransport{t, limits, credentials}
-	return nil
 }
 
 // existenceCheck is the context key of requests that ask whether a host has an image. Its value limits their connection attempt.

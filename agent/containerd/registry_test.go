@@ -66,10 +66,7 @@ func TestTheLastHostIsReachedOverASlowPath(t *testing.T) {
 					return nil, ctx.Err()
 				}
 			}
-			client.Transport = registry
-			if err := withTimeouts(client, &rateLimits{}, ""); err != nil {
-				t.Fatal(err)
-			}
+			setTimeouts(registry)
 			if err := askLastHost(t, client); errors.As(err, new(timeoutError)) != late || err != nil && !late {
 				t.Errorf("a connection that takes %v: %v; want a timeout: %v", takes, err, late)
 			}

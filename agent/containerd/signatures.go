@@ -1,26 +1,29 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/internal/imagetrust"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
 	// bundleType begins the media type of the layer with a signature of cosign 3.
 	bundleType = "application/vnd.dev.sigstore.bundle"
+	// referrerType is the artifact type of a signature of cosign 2 that is stored as a referrer.
+	referrerType = "application/vnd.dev.cosign.artifact.sig.v1+json"
 	// signatureAnnotation has the signature of a layer of cosign 2. That of an identity also has the other two.
 	signatureAnnotation   = "dev.cosignproject.cosign/signature"
 	certificateAnnotation = "dev.sigstore.cosign/certificate"
@@ -29,33 +32,7 @@ const (
 	predicateAnnotation = "dev.sigstore.bundle.predicateType"
 )
 
-// FindImage returns an error unless the repository of an image has its digest. With withSignatures, it also returns what
-// cosign has stored beside the image. auth may be nil.
-func (r *Runtime) FindImage(ctx context.Context, image reference.Canonical, auth *modelv1.RegistryAuth, withSignatures bool) (found []imagetrust.Signature, err error) {
-	ctx, ref := r.withNamespace(ctx), imagetrust.Pinned(image)
-	err = r.askRegistry(ctx, ref, auth, func(creds credentials) error {
-		resolver := r.resolver(ctx, creds)
-		name, desc, err := resolver.Resolve(ctx, ref)
-		if err != nil {
-			return err
-		}
-		if !images.IsManifestType(desc.MediaType) && !images.IsIndexType(desc.MediaType) { // containerd also finds a blob with the digest
-			return errdefs.ErrNotFound
-		}
-		if !withSignatures {
-			return nil
-		}
-		s := signatureReader{resolver: resolver}
-		if s.registry, err = resolver.Fetcher(ctx, name); err == nil {
-			err = s.readAll(ctx, image)
-		}
-		found = s.found
-		return err
-	})
-	return found, err
-}
-
-// A signatureReader collects the signatures of one image. What is damaged becomes a signature with a flaw, so that it hides no
+// A signatureReader collects the signatures of one image at one host. What is damaged becomes a signature with a flaw, so that it hides no
 // other one. Only a failure of the registry is an error.
 type signatureReader struct {
 	resolver remotes.Resolver
@@ -63,55 +40,61 @@ type signatureReader struct {
 	found    []imagetrust.Signature
 }
 
-// readAll reads the tag of cosign 2, and then the referrers, where cosign 3 writes.
-func (s *signatureReader) readAll(ctx context.Context, image reference.Canonical) error {
-	var manifests []imagespec.Descriptor
-	_, tagged, err := s.resolver.Resolve(ctx, image.Name()+":"+strings.Replace(image.Digest().String(), ":", "-", 1)+".sig")
-	if err == nil {
-		manifests = append(manifests, tagged)
-	} else if !errdefs.IsNotFound(err) {
-		return err
+// readAll reads the tag of cosign 2, and then the referrers, where cosign 3 writes. It continues after a failure, and returns the
+// first one that can hide a signature.
+func (s *signatureReader) readAll(ctx context.Context, host docker.RegistryHost, image reference.Canonical) (failure error) {
+	if s.registry, failure = s.resolver.Fetcher(ctx, imagetrust.Pinned(image)); failure != nil {
+		return failure
 	}
-	if registry, ok := s.registry.(remotes.ReferrersFetcher); ok {
-		referrers, err := registry.FetchReferrers(ctx, image.Digest()) // by the API, or else by a tag
-		if err != nil && len(manifests) == 0 {
-			return err
-		}
-		slices.SortStableFunc(referrers, func(a, b imagespec.Descriptor) int { return readingOrder(a) - readingOrder(b) })
-		manifests = append(manifests, referrers...)
+	_, tagged, err := s.resolver.Resolve(ctx, image.Name()+":"+referrersTag(image)+".sig")
+	if failure = ignoreNotFound(err); err == nil {
+		failure = s.readManifest(ctx, tagged)
 	}
-	for i, m := range manifests {
+	referrers, err := (&referrerLister{host: host, image: image}).list(ctx)
+	failure = cmp.Or(failure, err)
+	slices.SortStableFunc(referrers, func(a, b imagespec.Descriptor) int { return readingOrder(a) - readingOrder(b) })
+	for i, m := range referrers {
 		if i == imagetrust.MaxSignatures || len(s.found) >= imagetrust.MaxSignatures {
 			s.found = append(s.found, imagetrust.Signature{Flaw: imagetrust.Unread})
-			return nil
+			break
 		}
-		if err := s.readManifest(ctx, m); err != nil {
-			return err
+		if err := s.readManifest(ctx, m); canBeSignature(m) { // Harbor refuses an SBOM that has no signature of its own
+			failure = cmp.Or(failure, err)
 		}
 	}
-	return nil
+	return failure
 }
 
 // readingOrder puts the referrers first that can be signatures, so that the daily reports of a scanner push none beyond the limit.
 func readingOrder(referrer imagespec.Descriptor) int {
-	kind, predicate := referrer.ArtifactType, referrer.Annotations[predicateAnnotation]
-	if (kind == "" || kind == imagespec.MediaTypeEmptyJSON || strings.HasPrefix(kind, bundleType)) && (predicate == "" || imagetrust.Approves(predicate)) {
+	if canBeSignature(referrer) {
 		return 0
 	}
 	return 1
 }
 
+func canBeSignature(referrer imagespec.Descriptor) bool {
+	if predicate := referrer.Annotations[predicateAnnotation]; predicate != "" && !imagetrust.Approves(predicate) {
+		return false
+	}
+	kinds := []string{"", imagespec.MediaTypeEmptyJSON, imagespec.MediaTypeImageConfig, referrerType}
+	return slices.Contains(kinds, referrer.ArtifactType) || strings.HasPrefix(referrer.ArtifactType, bundleType)
+}
+
 // readManifest reads the signatures in the layers of a manifest. The type of a layer decides, because some lists of referrers
 // have a wrong artifact type.
-func (s *signatureReader) readManifest(ctx context.Context, desc imagespec.Descriptor) error {
+func (s *signatureReader) readManifest(ctx context.Context, desc imagespec.Descriptor) (failure error) {
 	text, flaw, err := s.fetch(ctx, desc)
+	if err != nil {
+		return err
+	}
 	var manifest imagespec.Manifest
 	if flaw == "" && json.Unmarshal(text, &manifest) != nil {
 		flaw = imagetrust.Malformed
 	}
-	if err != nil || flaw != "" {
+	if flaw != "" {
 		s.found = append(s.found, imagetrust.Signature{Flaw: flaw})
-		return err
+		return nil
 	}
 	for _, layer := range manifest.Layers {
 		one := imagetrust.Signature{
@@ -123,16 +106,15 @@ func (s *signatureReader) readManifest(ctx context.Context, desc imagespec.Descr
 		}
 		if len(s.found) < imagetrust.MaxSignatures {
 			if one.Content, one.Flaw, err = s.fetch(ctx, layer); err != nil {
-				return err
+				one.Content, one.Flaw, failure = nil, imagetrust.Missing, cmp.Or(failure, err)
 			}
 		}
 		s.found = append(s.found, one)
 	}
-	return nil
+	return failure
 }
 
-// fetch returns a manifest or a layer. It ignores the URLs in the descriptor, with which the publisher of an image could make a
-// manager call any server.
+// fetch returns a manifest or a layer.
 func (s *signatureReader) fetch(ctx context.Context, desc imagespec.Descriptor) ([]byte, imagetrust.Flaw, error) {
 	switch {
 	case desc.Size > imagetrust.MaxSignatureBytes:
@@ -141,7 +123,7 @@ func (s *signatureReader) fetch(ctx context.Context, desc imagespec.Descriptor) 
 		return nil, imagetrust.Malformed, nil
 	}
 	var data []byte
-	body, err := s.registry.Fetch(ctx, imagespec.Descriptor{MediaType: desc.MediaType, Digest: desc.Digest, Size: desc.Size})
+	body, err := s.registry.Fetch(ctx, desc)
 	if err == nil {
 		data, err = io.ReadAll(io.LimitReader(body, desc.Size))
 		err = errors.Join(err, body.Close())
@@ -149,6 +131,7 @@ func (s *signatureReader) fetch(ctx context.Context, desc imagespec.Descriptor) 
 	switch {
 	case errdefs.IsNotFound(err):
 		return nil, imagetrust.Missing, nil
+	case errors.As(err, new(*url.Error)): // the request has had no answer
 	case errors.Is(err, io.ErrUnexpectedEOF), errdefs.IsFailedPrecondition(err): // the size is wrong
 		return nil, imagetrust.Malformed, nil
 	}

@@ -16,7 +16,6 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/agent/containerd"
-	"github.com/skep-project/skep/agent/containerd/containerdtest"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,12 +30,7 @@ type signedImages struct {
 
 func newSignedImages(t *testing.T, referrersAPI bool) signedImages {
 	t.Helper()
-	runtime, hosts := runtimeWithoutContainerd(t)
-	s := signedImages{imagetrusttest.NewRegistry(t, referrersAPI), t, runtime}
-	server := httptest.NewServer(s)
-	t.Cleanup(server.Close)
-	containerdtest.Alias(t, hosts, "signed.test", server.URL)
-	return s
+	return signedImagesBehind(t, referrersAPI, onlyServer, nil)
 }
 
 // judge returns the reason of the verdict on an image under a rule with some keys. An untrusted image also has its flaws.
@@ -53,12 +47,15 @@ func (s signedImages) judge(repository string, sum digest.Digest, keys ...string
 	named, _ := reference.ParseNormalizedNamed("signed.test/" + repository + "@" + sum.String())
 	image, trust := named.(reference.Canonical), &modelv1.ImageTrust{Rules: []*modelv1.ImageRule{rule}}
 	signatures, err := s.runtime.FindImage(s.t.Context(), image, nil, true)
-	if err != nil {
+	if err != nil && len(signatures) == 0 {
 		return err.Error()
 	}
 	proof, flaws := imagetrust.Prove(trust, image, signatures)
 	if v := imagetrust.Judge(trust, image, []*modelv1.ImageProof{proof}); v.Fault == imagetrust.Trusted {
 		return v.Reason
+	}
+	if err != nil {
+		return err.Error()
 	}
 	return flaws
 }

@@ -47,3 +47,15 @@ func UnusableImage(image, registry string, cause error) error {
 
 // IsUnusableImage reports whether text is from [UnusableImage].
 func IsUnusableImage(text string) bool { return strings.Contains(text, hasItBut) }
+
+const updateLogin = `"ctl service update --with-registry-auth SERVICE"`
+
+// RegistryLoginHint returns the hint how a service gets credentials for a registry.
+func RegistryLoginHint(registry string) string {
+	return fmt.Sprintf(`log in with "docker login %s", then %s`, registry, updateLogin)
+}
+
+// WithoutService adapts a [RegistryLoginHint] in text to a command about an image that no service has yet.
+func WithoutService(text string) string {
+	return strings.ReplaceAll(text, updateLogin, "repeat the command with --with-registry-auth")
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -67,6 +68,9 @@ func (a *admission) checkImageTrust() error {
 	if !trust.GetEnforce() || hasImageOf(target, a.running) {
 		a.warnings = append(a.warnings, text)
 		return nil
+	}
+	if a.running == nil {
+		text = phrase.WithoutService(text)
 	}
 	return inSetting(imageSetting, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", text), trustHint(trust, v.Fault, image, a.name)))
 }

@@ -18,7 +18,8 @@ import (
 )
 
 // An ImageFinder returns an error unless the repository of an image has its digest. With withSignatures, it also returns the
-// signatures beside the image. Its errors do not quote auth, which may be nil.
+// signatures beside the image. Signatures together with an error mean that the image exists, and can have more of them.
+// Its errors do not quote auth, which may be nil.
 type ImageFinder func(ctx context.Context, image reference.Canonical, auth *modelv1.RegistryAuth, withSignatures bool) ([]imagetrust.Signature, error)
 
 // An IdentityVerifier sets the Verification of the signatures that have a certificate. An unusable root of Sigstore is an
@@ -115,9 +116,9 @@ func (s *Server) findProof(ctx context.Context, trust *modelv1.ImageTrust, q ima
 		return nil
 	}
 	rule := imagetrust.RuleOf(trust, image)
-	signatures, err := s.cfg.FindImage(ctx, image, q.auth, len(rule.GetSigners()) > 0)
-	if err != nil {
-		return err
+	signatures, failure := s.cfg.FindImage(ctx, image, q.auth, len(rule.GetSigners()) > 0)
+	if failure != nil && len(signatures) == 0 {
+		return failure
 	}
 	if imagetrust.HasIdentity(rule) && slices.ContainsFunc(signatures, imagetrust.Signature.HasCertificate) {
 		err = s.verifyIdentities(ctx, trust.GetSigstoreRoot(), signatures)
@@ -125,7 +126,11 @@ func (s *Server) findProof(ctx context.Context, trust *modelv1.ImageTrust, q ima
 	if a.proof, a.flaws = imagetrust.Prove(trust, image, signatures); len(a.proof.GetSignedBy()) > 0 { // a key needs no verifier
 		return nil
 	}
-	return err
+	if failure == nil || err != nil {
+		return err
+	}
+	a.proof = nil
+	return fmt.Errorf("%w (%s)", failure, a.flaws)
 }
 
 func (s *Server) verifyIdentities(ctx context.Context, root []byte, signatures []imagetrust.Signature) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -148,7 +149,9 @@ func (s *Server) CheckImages(ctx context.Context, msg *controlv1.CheckImagesRequ
 		image = pinned
 	}
 	proofs, _ := imagetrust.WithProof(nil, answer.proof)
-	return &controlv1.CheckImagesResponse{Verdicts: []*controlv1.ImageVerdict{display.ImageVerdict(image, answer.explain(imagetrust.Judge(trust, image, proofs)))}}, nil
+	v := answer.explain(imagetrust.Judge(trust, image, proofs))
+	v.Reason = phrase.WithoutService(v.Reason)
+	return &controlv1.CheckImagesResponse{Verdicts: []*controlv1.ImageVerdict{display.ImageVerdict(image, v)}}, nil
 }
 
 func (s *Server) checkServiceImages(ctx context.Context, snap *store.Snapshot, msg *controlv1.CheckImagesRequest) (*controlv1.CheckImagesResponse, error) {
