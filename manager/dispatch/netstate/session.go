@@ -22,14 +22,24 @@ type nodeNetwork struct {
 	set   *networkSet
 }
 
-// of returns the set of a scope, nil if the node does not need it.
-func (n nodeNetworks) of(s networkScope) *networkSet {
+// byScope returns the sets by their scope.
+func (n nodeNetworks) byScope() map[networkScope]*networkSet {
+	sets := make(map[networkScope]*networkSet, len(n))
 	for _, v := range n {
-		if v.scope == s {
-			return v.set
+		sets[v.scope] = v.set
+	}
+	return sets
+}
+
+// withoutUnchanged returns both lists without the sets that they have at the same place.
+func withoutUnchanged(was, is nodeNetworks) (before, after nodeNetworks) {
+	common := min(len(was), len(is))
+	for i := range common {
+		if was[i] != is[i] {
+			before, after = append(before, was[i]), append(after, is[i])
 		}
 	}
-	return nil
+	return append(before, was[common:]...), append(after, is[common:]...)
 }
 
 // has reports whether the node needs the object with the key in a network. In an isolated network
@@ -191,12 +201,15 @@ func compareNetworks(was, is nodeNetworks, own objectKey) (put []proto.Message, 
 			put = append(put, m)
 		}
 	}
-	for _, n := range was {
-		n.set.changes(is.of(n.scope), compare)
+	// An object has addresses and aliases only in the networks whose sets contain it. So the objects of the other sets stay the same.
+	before, after := withoutUnchanged(was, is)
+	joined := after.byScope()
+	for _, n := range before {
+		n.set.changes(joined[n.scope], compare)
+		delete(joined, n.scope)
 	}
-	if !slices.EqualFunc(was, is, func(a, b nodeNetwork) bool { return a.scope == b.scope }) {
-		// The addresses and aliases of every object depend on the networks of the node.
-		for _, n := range is {
+	for _, n := range after {
+		if joined[n.scope] != nil {
 			(*networkSet)(nil).changes(n.set, compare)
 		}
 	}
