@@ -31,16 +31,17 @@ func (r *round) scheduler() *schedule.Board {
 	r.board = schedule.NewBoard(nodes)
 	limited := make(map[replica]bool)
 	var held []*store.Task
+	rooms := make(map[revision]room)
 	for t := range r.snap.Tasks() {
 		switch {
 		case r.hasRoom(t):
-			g, wanted := r.group(revision{t.Service, t.Revision}), t.HoldsReplica()
-			if wanted && g.MaxPerNode > 0 {
+			needs, wanted := r.roomOf(revision{t.Service, t.Revision}, rooms), t.HoldsReplica()
+			if wanted && needs.limitsReplicas {
 				at := replica{t.Service, t.Slot, t.Node}
 				wanted = !limited[at]
 				limited[at] = true
 			}
-			r.board.AddTask(t.Node, t.Service, g.Reserve, wanted)
+			r.board.AddTask(t.Node, t.Service, needs.reserve, wanted)
 		case t.Held() && t.HoldsReplica() && !t.Node.IsZero():
 			held = append(held, t)
 		}
@@ -54,6 +55,24 @@ func (r *round) scheduler() *schedule.Board {
 		})
 	}
 	return r.board
+}
+
+// A room is what a task of a revision takes on its node.
+type room struct {
+	reserve        schedule.Resources
+	limitsReplicas bool // on one node
+}
+
+// roomOf returns the room of a revision, and keeps it in known. Unlike group, it parses no constraints and checks no rules
+// of a team, because each board needs it for all services.
+func (r *round) roomOf(rev revision, known map[revision]room) room {
+	needs, ok := known[rev]
+	if !ok {
+		t := r.snap.Revision(rev.service, rev.number).GetTemplate()
+		needs = room{schedule.ReservationOf(t), t.GetPlacement().GetMaxReplicasPerNode() > 0}
+		known[rev] = needs
+	}
+	return needs
 }
 
 // hasRoom reports whether t has a reservation of its own. A held task shares that of its predecessor. A task with a pinned

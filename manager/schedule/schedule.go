@@ -180,6 +180,15 @@ type Group struct {
 	counted map[id.ID]int
 }
 
+// ReservationOf returns what a task of the template takes on its node, with its host ports.
+func ReservationOf(t *modelv1.TaskTemplate) Resources {
+	reserved := ResourcesOf(t.GetReservations())
+	for _, p := range t.GetHostPorts() {
+		reserved.Ports = append(reserved.Ports, portspec.Of(p))
+	}
+	return reserved
+}
+
 // GroupOf returns the group for the tasks of revision r. team owns the service, and may be nil. It returns an error for an
 // invalid constraint or preference. Package control accepts only valid ones.
 func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, error) {
@@ -189,15 +198,12 @@ func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, err
 		FeatureLevel: r.GetFeatureLevel(),
 		Networks:     len(t.GetNetworks()) > 0,
 		PrivateUsers: containerspec.HasPrivateUsers(t),
-		Reserve:      ResourcesOf(t.GetReservations()),
+		Reserve:      ReservationOf(t),
 		MaxPerNode:   t.GetPlacement().GetMaxReplicasPerNode(),
 		Platforms:    t.GetPlacement().GetPlatforms(),
 	}
 	if team != nil { // older agents do not separate teams
 		g.FeatureLevel = max(g.FeatureLevel, featurelevel.Fourth)
-	}
-	for _, p := range t.GetHostPorts() {
-		g.Reserve.Ports = append(g.Reserve.Ports, portspec.Of(p))
 	}
 	for _, d := range t.GetContainer().GetDevices() {
 		g.Devices = append(g.Devices, d.GetSource())
