@@ -45,12 +45,6 @@ func publishedPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate, do func(por
 	}
 }
 
-// hasPorts reports whether a service publishes a port whose number is known.
-func hasPorts(s stackspec.Service) (has bool) {
-	publishedPorts(s.Spec, s.Template, func(port, publisher) { has = true })
-	return has
-}
-
 // checkPorts adds a fault for each port that another service publishes: one of the stack, or one of those in taken.
 func (s source) checkPorts(taken map[port][]publisher) {
 	for _, svc := range s.Services {
@@ -66,11 +60,16 @@ func (s source) checkPorts(taken map[port][]publisher) {
 
 // checkPortsInUse adds a fault for each port that a service outside of the stack publishes, or that the swarm itself uses.
 func (d *deployment) checkPortsInUse(ctx context.Context) error {
-	if !slices.ContainsFunc(d.Services, hasPorts) {
+	taken := make(map[port][]publisher)
+	if !slices.ContainsFunc(d.Services, d.changesPorts) { // the list of all services is large
+		d.checkPorts(taken)
 		return nil
 	}
-	taken := make(map[port][]publisher)
-	for _, v := range d.have.listed {
+	all, err := listServices(ctx, d.api, &controlv1.Filter{})
+	if err != nil {
+		return err
+	}
+	for _, v := range all {
 		if !d.replaces(v) {
 			publishedPorts(v.GetService().GetSpec(), v.GetTemplate(), func(p port, by publisher) { taken[p] = append(taken[p], by) })
 		}
@@ -89,6 +88,15 @@ func (d *deployment) checkPortsInUse(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// changesPorts reports whether a service gets a port, or publishes one in another way.
+func (d *deployment) changesPorts(s stackspec.Service) (changes bool) {
+	old := d.have.services[s.Spec.GetName()]
+	have := make(map[port]publisher)
+	publishedPorts(old.GetService().GetSpec(), old.GetTemplate(), func(p port, by publisher) { have[p] = by })
+	publishedPorts(s.Spec, s.Template, func(p port, by publisher) { changes = changes || have[p] != by })
+	return changes
 }
 
 // newPorts returns the ports that a service does not publish yet. The managers do not check the others again.

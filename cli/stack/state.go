@@ -29,8 +29,6 @@ type state struct {
 	configs  map[string]*modelv1.File
 	// team owns the stack. It is nil for a stack of no team.
 	team *modelv1.TeamSpec
-	// listed has the services of the stack and, if the stack publishes ports, all others.
-	listed []*controlv1.ServiceView
 }
 
 // files returns the secrets or configs.
@@ -48,14 +46,11 @@ func readState(ctx context.Context, api *conn.Conn, stack *stackspec.Stack) (s s
 	if s.team, err = readTeam(ctx, api, stack.Name); err != nil {
 		return s, err
 	}
-	filter := inStack(stack.Name)
-	if slices.ContainsFunc(stack.Services, hasPorts) {
-		filter = &controlv1.Filter{}
-	}
-	if s.listed, err = listServices(ctx, api, filter); err != nil {
+	services, err := listServices(ctx, api, inStack(stack.Name))
+	if err != nil {
 		return s, err
 	}
-	s.services = byName(s.listed, nameOf)
+	s.services = byName(services, nameOf)
 	maps.DeleteFunc(s.services, func(_ string, v *controlv1.ServiceView) bool {
 		return v.GetService().GetSpec().GetLabels()[stackspec.NamespaceLabel] != stack.Name
 	})

@@ -56,9 +56,6 @@ type File struct {
 // Read reads the stack files and checks their syntax, their size and the types of their settings. If only some types are wrong, it
 // returns the file with the error. The caller can then look for more errors, but must not use the file for anything else.
 func Read(o Options) (*File, error) {
-	var compiling sync.WaitGroup
-	defer compiling.Wait()
-	compiling.Go(compileLoaderSchema)
 	dir := "."
 	if o.Paths[0] != "-" {
 		dir = filepath.Dir(o.Paths[0])

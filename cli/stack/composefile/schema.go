@@ -17,9 +17,12 @@ import (
 	"golang.org/x/text/message"
 )
 
-// compileLoaderSchema lets compose-go compile its own copy of the schema, which it does at its first check. That takes as long
-// as composeSchema, so both can share the time.
-func compileLoaderSchema() { _ = schema.Validate(map[string]any{}) } // the loader reports the same error
+// fitsSchema reports whether compose-go accepts the content of a document. Only other content needs composeSchema, which
+// takes a third of the time of a short command to compile.
+func fitsSchema(content any) bool {
+	settings, ok := content.(map[string]any)
+	return ok && schema.Validate(settings) == nil
+}
 
 // composeSchema is the schema of the compose specification. compose-go checks it too, but returns only one
 // error.
@@ -79,14 +82,10 @@ func merge(a, b map[string]any) map[string]any {
 // checkTypes returns all settings that the compose specification does not have, or that have a value of another
 // type. It leaves them out if the rest is valid.
 func (f *File) checkTypes() error {
-	s, err := composeSchema()
-	if err != nil {
-		return fmt.Errorf("schema of stack files: %w", err)
-	}
 	var faults []error
 	var paths [][]string
 	for i, d := range f.documents {
-		found, err := d.findings(s)
+		found, err := d.findings()
 		if err != nil {
 			faults = append(faults, err)
 			continue
@@ -105,13 +104,12 @@ func (f *File) checkTypes() error {
 // leaveOut removes settings from what Project reads, so that it can find errors in the others. It reports false, and
 // changes nothing, if the rest is not valid, or if a file has several documents.
 func (f *File) leaveOut(paths [][]string) bool {
-	s, err := composeSchema()
-	if err != nil || len(f.documents) != len(f.details.ConfigFiles) {
+	if len(f.documents) != len(f.details.ConfigFiles) {
 		return false
 	}
 	rest, all := slices.Clone(f.details.ConfigFiles), slices.Concat(f.LeftOut, paths)
 	for i, d := range f.documents {
-		if rest[i].Config = d.without(s, all); rest[i].Config == nil {
+		if rest[i].Config = d.without(all); rest[i].Config == nil {
 			return false
 		}
 	}
@@ -120,12 +118,12 @@ func (f *File) leaveOut(paths [][]string) bool {
 }
 
 // findings returns the settings of a document that do not fit the schema.
-func (d document) findings(s *jsonschema.Schema) ([]finding, error) {
+func (d document) findings() ([]finding, error) {
 	var content any
 	if err := d.root.Decode(&content); err != nil {
 		return nil, syntaxError(d.file, nil, err)
 	}
-	found, err := checkWritten(s, content)
+	found, err := checkWritten(content)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", d.file, err) // .nan and .inf
 	}
@@ -133,13 +131,20 @@ func (d document) findings(s *jsonschema.Schema) ([]finding, error) {
 }
 
 // checkWritten checks content whose variables are not replaced. It omits the settings that a variable can make valid.
-func checkWritten(s *jsonschema.Schema, content any) ([]finding, error) {
-	found, err := validate(s, content)
+func checkWritten(content any) ([]finding, error) {
+	found, err := validate(content)
 	return slices.DeleteFunc(found, func(f finding) bool { return f.wantsScalar() && hasVariable(content, f.path) }), err
 }
 
 // validate returns the settings in the content of a document that do not fit the schema.
-func validate(s *jsonschema.Schema, content any) ([]finding, error) {
+func validate(content any) ([]finding, error) {
+	if fitsSchema(content) {
+		return nil, nil
+	}
+	s, err := composeSchema()
+	if err != nil {
+		return nil, fmt.Errorf("schema of stack files: %w", err)
+	}
 	text, err := json.Marshal(content)
 	if err != nil {
 		return nil, err
@@ -163,7 +168,7 @@ const maxRemovals = 5
 
 // without returns the content of a document without some settings, or nil if the rest is not valid. It also returns nil
 // if a whole object or a setting of the file is among them, because other settings refer to objects.
-func (d document) without(s *jsonschema.Schema, paths [][]string) map[string]any {
+func (d document) without(paths [][]string) map[string]any {
 	var content map[string]any
 	if err := d.root.Decode(&content); err != nil {
 		return nil
@@ -175,7 +180,7 @@ func (d document) without(s *jsonschema.Schema, paths [][]string) map[string]any
 			}
 			remove(content, path)
 		}
-		found, err := checkWritten(s, content)
+		found, err := checkWritten(content)
 		if err != nil {
 			return nil
 		}

@@ -55,17 +55,13 @@ func (f *File) checkVariables() error {
 
 // checkChoices returns an error for each setting that accepts only certain texts, and gets another one from its variables.
 func (f *File) checkChoices() error {
-	s, err := composeSchema()
-	if err != nil {
-		return fmt.Errorf("schema of stack files: %w", err)
-	}
 	var faults []error
 	for i, d := range f.documents {
 		var content any
 		if err := d.root.Decode(&content); err != nil {
 			return syntaxError(d.file, nil, err)
 		}
-		found, err := validate(s, f.replaceVariables(content))
+		found, err := validate(f.replaceVariables(content))
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.file, err)
 		}
