@@ -17,7 +17,6 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -30,10 +29,6 @@ import (
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/internal/sealed"
 )
-
-// memoryLimit is the number of bytes from which the tunnel process frees unused buffers more often. Fast streams
-// would take up to 150 MB. With 80 MiB, they are 40 % slower.
-const memoryLimit = 112 << 20
 
 // silenceCheck is how often the process looks for hosts that have stopped repeating handshakes.
 const silenceCheck = 30 * time.Second
@@ -56,7 +51,7 @@ type Config struct {
 // namespace of the process. It reads the file again for each value from reload. Run returns
 // when ctx ends, or with an error when the link is deleted.
 func Run(ctx context.Context, c Config, reload <-chan os.Signal, ready func()) error {
-	debug.SetMemoryLimit(memoryLimit)
+	limitMemory()
 	t := &tunnelDevice{file: c.File, first: map[wgtypes.Key]int{}, hasRoute: hasRoute}
 	var err error
 	if c.Link == nil {
@@ -92,6 +87,7 @@ func (t *tunnelDevice) run(ctx context.Context, log *slog.Logger, reload <-chan 
 		case <-t.Wait():
 			return fmt.Errorf("tunnel: link %s is gone", overlay.VXLANLink)
 		case <-first.C:
+			limitMemory()
 			if err := t.repeatFirst(); err != nil {
 				log.WarnContext(ctx, "starting handshakes with new hosts failed, will retry", slog.Any("err", err))
 			}
