@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # build.sh VERSION PUBLIC_KEY OUT writes all files of a release except its signature into the folder OUT. release.sh calls it in a
-# new clone, with CACHE, NFPM, RUNTIME_TAGS, FIPS and CLIENT_SYSTEMS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
+# new clone, with CACHE, NFPM, RUNTIME_TAGS, SHIM_TAGS, FIPS and CLIENT_SYSTEMS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
 set -euo pipefail
 version=$1 key=$2 out=$3
 here=$PWD/packaging/release
@@ -46,7 +46,8 @@ for arch in "${arches[@]}"; do
 	step "building for $arch"
 	bin=$work/$arch
 	build_ctl linux "$arch" "$bin/ctl"
-	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd{,-shim-runc-v2}
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS $SHIM_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
 	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags '-s -w' -o "$bin/skep-verify" .
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"

@@ -11,17 +11,20 @@ pinned = $(call cached,$(1),tools/$(1)/go.mod tools/$(1)/go.sum $(2),$(GO_VERSIO
 # --- the programs that Skep ships ---
 
 RUNTIME_TAGS := no_btrfs no_devmapper no_zfs no_cri no_aufs no_tracing
+# Each container has a shim, which speaks only ttrpc.
+SHIM_TAGS    := no_grpc
 RUNC_TAGS    := seccomp,netgo,osusergo
 CONTAINERD   := github.com/containerd/containerd/v2/cmd
 RUNC         := github.com/opencontainers/runc
 
-RUNTIME := $(call pinned,runtime,,$(RUNTIME_TAGS) $(RUNC_TAGS) $(FIPS))
+RUNTIME := $(call pinned,runtime,,$(RUNTIME_TAGS) $(SHIM_TAGS) $(RUNC_TAGS) $(FIPS))
 VERIFY  := $(call pinned,verify,$(filter-out %_test.go,$(wildcard tools/verify/*.*)),$(FIPS))/skep-verify
 # The runtime and skep-verify as an archive for the self-contained binary.
 BUNDLE  := $(RUNTIME)/$(notdir $(call cached,bundle,tools/release/main.go,$(notdir $(VERIFY:/skep-verify=)))).zip
 
-# The commands $(1) of Go for containerd and for runc, which needs cgo.
+# The commands $(1) of Go for containerd, for its shim and for runc, which needs cgo.
 go-containerd = $(PRODUCT) $(GO) $(1) -C tools/runtime -tags '$(RUNTIME_TAGS)'
+go-shim       = $(PRODUCT) $(GO) $(1) -C tools/runtime -tags '$(RUNTIME_TAGS) $(SHIM_TAGS)'
 go-runc       = $(PRODUCT) CGO_ENABLED=1 $(GO) $(1) -C tools/runtime -tags $(RUNC_TAGS)
 
 .PHONY: runtime node-runtime demo-build demo-programs deps
@@ -34,7 +37,10 @@ runtime: node-runtime $(RUNTIME)/ctr $(VERIFY) ## build containerd, its shim, ct
 node-runtime: $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/runc
 	$(copy-to-bin)
 
-$(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/ctr:
+$(RUNTIME)/containerd-shim-runc-v2:
+	$(call go-shim,build) -ldflags '-s -w' -o $@ $(CONTAINERD)/$(@F)
+
+$(RUNTIME)/containerd $(RUNTIME)/ctr:
 	$(call go-containerd,build) -ldflags '-s -w' -o $@ $(CONTAINERD)/$(@F)
 
 $(RUNTIME)/runc:
@@ -68,7 +74,7 @@ UNCOMPILED := -deps -f '{{if and .Stale (ne .Name "main")}}{{.ImportPath}}{{end}
 demo-build:
 	@tools/packages.sh $(BUILD_PACKAGES) $(LAB_PACKAGES)
 	@packages=$$($(PRODUCT) $(GO) list $(UNCOMPILED) ./cmd/ctl ./integration/cmd/demo \
-		$(if $(wildcard $(RUNTIME)/containerd),,&& $(call go-containerd,list) $(UNCOMPILED) $(CONTAINERD)/containerd $(CONTAINERD)/containerd-shim-runc-v2) \
+		$(if $(wildcard $(RUNTIME)/containerd),,&& $(call go-containerd,list) $(UNCOMPILED) $(CONTAINERD)/containerd && $(call go-shim,list) $(UNCOMPILED) $(CONTAINERD)/containerd-shim-runc-v2) \
 		$(if $(wildcard $(RUNTIME)/runc),,&& $(call go-runc,list) $(UNCOMPILED) $(RUNC))); \
 		GOFLAGS="$$GOFLAGS -v" $(MAKE) --silent demo-programs 2>&1 | tools/progress.sh $$packages
 	@echo 'The demonstration takes about three minutes.'
