@@ -26,6 +26,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -90,6 +91,8 @@ type Client struct {
 	events chan event
 	// recheck wakes Run's loop to check whether it needs another stream. Its capacity is 1.
 	recheck chan struct{}
+	// isAcknowledged is rpc.IsAcknowledged. Tests in virtual time have no TCP.
+	isAcknowledged func(*grpc.ClientConn) bool
 
 	mu                 sync.Mutex     // guards the fields below; held for memory only
 	main               *managerStream // the current stream; nil without a connection
@@ -127,7 +130,7 @@ func New(cfg Config) (*Client, error) {
 		cfg.OnDial = func(*dispatchv1.DialRequest) {}
 	}
 	return &Client{
-		cfg: cfg, outbox: newOutbox(), events: make(chan event), recheck: make(chan struct{}, 1), named: cfg.Named,
+		cfg: cfg, outbox: newOutbox(), events: make(chan event), recheck: make(chan struct{}, 1), named: cfg.Named, isAcknowledged: rpc.IsAcknowledged,
 	}, nil
 }
 

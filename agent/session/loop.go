@@ -34,8 +34,11 @@ type loop struct {
 	*Client
 	streams *sync.WaitGroup
 
-	main *managerStream // the current stream
-	next *managerStream // the stream that may replace main
+	main  *managerStream // the current stream
+	next  *managerStream // the stream that may replace main
+	spare *managerStream // a stream that has ended, and whose connection the next one can use
+
+	overload overload
 
 	opened         bool            // there was a current stream since the start
 	unconfirmed    bool            // main's heartbeats are not confirmed in time
@@ -55,6 +58,7 @@ func (c *Client) Run(ctx context.Context) error {
 	defer stop()
 	l := &loop{Client: c, streams: &links, retry: time.NewTimer(0)}
 	defer l.retry.Stop()
+	defer l.dropSpare()
 	c.setMain(nil)
 	defer c.setMain(nil)
 	l.retryScheduled = true
@@ -78,8 +82,14 @@ func (c *Client) Run(ctx context.Context) error {
 
 // handle handles an event of a stream. It ignores the events of replaced streams.
 func (l *loop) handle(ctx context.Context, e event) {
+	if e.kind == ended {
+		l.release(e.stream)
+	}
 	if e.stream != l.main && e.stream != l.next {
 		return
+	}
+	if l.main != nil && l.next.isSlow() {
+		l.overload.otherWasSlow = true
 	}
 	switch e.kind {
 	case welcomed:
@@ -96,6 +106,15 @@ func (l *loop) handle(ctx context.Context, e event) {
 	case ended:
 		l.ended(ctx, e.stream, e.err)
 	}
+}
+
+// release closes the connection of a stream that has ended, or keeps it for an attempt after a pause.
+func (l *loop) release(k *managerStream) {
+	if k == l.next && !k.welcomed() && l.canReuse(k) {
+		l.spare, l.round = k, nil
+		return
+	}
+	k.disconnect()
 }
 
 // promote makes the next stream the current one.
@@ -116,7 +135,10 @@ func (l *loop) confirmed(ctx context.Context, k *managerStream) {
 	if k == l.next {
 		l.promote(ctx)
 	}
+	_, lease := k.heartbeats.timings()
+	l.overload.confirm(time.Now(), lease)
 	l.unconfirmed, l.round = false, nil
+	l.dropSpare()
 	if l.outdated() { // main goes on until the leader confirms next
 		l.schedule(ctx)
 		return
@@ -132,6 +154,11 @@ func (l *loop) outdated() bool { return l.main != nil && l.main.certificate != l
 // handleUnconfirmed starts to look for another manager, because the leader does not confirm the
 // heartbeats of k in time.
 func (l *loop) handleUnconfirmed(ctx context.Context, k *managerStream) {
+	l.overload.lateAt = time.Now()
+	// The manager of next has just reached the leader, so a third one would wait for that leader too.
+	if (k == l.next || l.overload.active) && k.isConnected() {
+		return
+	}
 	if k == l.next {
 		k.stop()
 		l.next = nil
@@ -232,6 +259,9 @@ func (l *loop) tryNext(ctx context.Context) {
 	if l.isStopAnnounced() || l.next != nil || (l.main != nil && !l.unconfirmed && !l.outdated()) {
 		return
 	}
+	if l.spare != nil && !l.canReuse(l.spare) {
+		l.dropSpare()
+	}
 	m := l.pick()
 	if m == nil { // there is no manager to try
 		l.schedule(ctx)
@@ -239,18 +269,27 @@ func (l *loop) tryNext(ctx context.Context) {
 	}
 	streamCtx, stop := context.WithCancel(ctx)
 	k := l.newStream(m, stop)
-	l.next = k
+	if l.spare != nil {
+		k.conn, k.certificate, k.dialledAt = l.spare.conn, l.spare.certificate, l.spare.dialledAt
+	}
+	l.next, l.spare = k, nil
 	timeout := min(firstHelloTimeout<<min(l.rounds, 8), maxHelloTimeout)
 	l.streams.Go(func() {
 		err := k.run(streamCtx, timeout)
 		stop()
 		l.sendEvent(ctx, event{stream: k, kind: ended, err: err})
+		if ctx.Err() != nil { // the loop has ended
+			k.disconnect()
+		}
 	})
 }
 
 // pick returns the manager to try next, nil if there is none. If only the certificate is
 // outdated, it returns the current manager, which knows what this node has applied.
 func (l *loop) pick() *cav1.Manager {
+	if l.spare != nil {
+		return l.spare.manager
+	}
 	if l.main != nil && !l.unconfirmed {
 		l.round = l.round[:0] // no other manager is needed, so the next attempt comes after a pause
 		for _, m := range l.cfg.Worker.Managers().GetManagers() {
@@ -272,8 +311,8 @@ func (l *loop) pick() *cav1.Manager {
 }
 
 // shuffled returns the managers in random order, to spread the agents over them. The manager
-// just lost comes last. While main is open, its manager is omitted, unless no other one answers:
-// then it comes first, because only the connection to it can be dead.
+// just lost comes last. While main is open, its manager is omitted, unless no other one answers
+// and the connection to it may be dead: then it comes first.
 func (l *loop) shuffled(lost *cav1.Manager) []*cav1.Manager {
 	all := l.candidates()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -284,7 +323,7 @@ func (l *loop) shuffled(lost *cav1.Manager) []*cav1.Manager {
 		return all
 	}
 	others := slices.DeleteFunc(slices.Clone(all), func(m *cav1.Manager) bool { return sameManager(m, l.main.manager) })
-	if len(others) == 0 || l.othersTried && !l.othersAnswered {
+	if alone := len(others) == 0 || l.othersTried && !l.othersAnswered; alone && !l.main.isConnected() {
 		return append([]*cav1.Manager{l.main.manager}, others...)
 	}
 	l.othersTried = true

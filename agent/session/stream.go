@@ -47,8 +47,10 @@ type managerStream struct {
 	// certificate is the number of the certificate that was current when the stream was
 	// dialled.
 	certificate uint64
-	stop        context.CancelFunc
-	done        chan struct{} // closed when run has returned
+	// dialledAt is the start of the connection, which an earlier stream can have used. startedAt is that of the stream.
+	dialledAt, startedAt time.Time
+	stop                 context.CancelFunc
+	done                 chan struct{} // closed when run has returned
 
 	wake          chan struct{}         // there is something new to send
 	farewell      chan modelv1.Farewell // the last message to send
@@ -61,8 +63,10 @@ type managerStream struct {
 	// farewellCommitted is true if the managers have committed the farewell. It is set
 	// before done is closed.
 	farewellCommitted bool
-	// conn has the stream. It is set before helloReceived is closed.
+	// conn has the stream. It is set before helloReceived is closed. The loop closes it after the end of the stream.
 	conn *grpc.ClientConn
+	// receivedAt is the time of the last message. It is set before helloReceived is closed.
+	receivedAt atomic.Pointer[time.Time]
 	// hasApplied is true if the worker has applied assignments of this stream.
 	hasApplied atomic.Bool
 
@@ -80,7 +84,7 @@ type sentBatch struct{ sequence, number uint64 }
 
 func (c *Client) newStream(m *cav1.Manager, stop context.CancelFunc) *managerStream {
 	return &managerStream{
-		client: c, manager: m, certificate: c.certificate(), stop: stop, done: make(chan struct{}),
+		client: c, manager: m, certificate: c.certificate(), dialledAt: time.Now(), startedAt: time.Now(), stop: stop, done: make(chan struct{}),
 		wake: c.outbox.listen(), farewell: make(chan modelv1.Farewell),
 		helloReceived: make(chan struct{}), periodReset: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		heartbeats: newHeartbeats(),
@@ -99,13 +103,13 @@ func (ms *managerStream) run(ctx context.Context, timeout time.Duration) error {
 	})
 	defer late.Stop()
 
-	conn, err := ms.client.cfg.Dial(ctx, ms.manager)
-	if err != nil {
-		return err
+	if ms.conn == nil {
+		var err error
+		if ms.conn, err = ms.client.cfg.Dial(ctx, ms.manager); err != nil {
+			return err
+		}
 	}
-	defer conn.Close()
-	ms.conn = conn
-	stream, open, err := ms.open(ctx, conn)
+	stream, open, err := ms.open(ctx, ms.conn)
 	if err != nil {
 		return cause(ctx, err)
 	}
@@ -117,8 +121,15 @@ func (ms *managerStream) run(ctx context.Context, timeout time.Duration) error {
 			stop(fmt.Errorf("send: %w", err))
 		}
 	})
-	sending.Go(func() { ms.watchManager(ctx, conn) })
+	sending.Go(func() { ms.watchManager(ctx, ms.conn) })
 	return cause(ctx, ms.receive(ctx, stream, late))
+}
+
+// disconnect closes the connection of a stream that has ended. It ignores nil.
+func (ms *managerStream) disconnect() {
+	if ms != nil && ms.conn != nil {
+		_ = ms.conn.Close() // fails only if it is closed
+	}
 }
 
 // cause returns the reason with which ctx was cancelled, if there is one, else err.
@@ -177,6 +188,7 @@ func (ms *managerStream) receive(ctx context.Context, s stream, late *time.Timer
 			}
 			return err
 		}
+		ms.receivedAt.Store(new(time.Now()))
 		if !greeted {
 			if err := ms.handleWelcome(ctx, m.GetParameters(), m.GetEnd()); err != nil {
 				return err

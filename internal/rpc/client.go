@@ -114,10 +114,12 @@ func Dial(address string, config *tls.Config, more ...grpc.DialOption) (*grpc.Cl
 
 // DialWith is like Dial, with any transport credentials.
 func DialWith(address string, creds credentials.TransportCredentials, more ...grpc.DialOption) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient("passthrough:///"+address, append(dialOptions(keepaliveCreds{creds}), more...)...)
+	socket := new(newestSocket)
+	conn, err := grpc.NewClient("passthrough:///"+address, append(dialOptions(keepaliveCreds{creds, socket}), more...)...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", address, err)
 	}
+	trackSocket(conn, socket)
 	return conn, nil
 }
 

@@ -41,13 +41,21 @@ func enableKeepalive(conn net.Conn) error {
 }
 
 // keepaliveCreds is client credentials that enable TCP keepalive on each connection.
-type keepaliveCreds struct{ transportCreds }
+type keepaliveCreds struct {
+	transportCreds
+	newest *newestSocket
+}
 
 func (c keepaliveCreds) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if err := enableKeepalive(raw); err != nil {
 		return nil, nil, errors.Join(err, raw.Close())
 	}
+	if tcp, ok := raw.(*net.TCPConn); ok {
+		c.newest.Store(tcp)
+	}
 	return c.transportCreds.ClientHandshake(ctx, authority, raw)
 }
 
-func (c keepaliveCreds) Clone() transportCreds { return keepaliveCreds{c.transportCreds.Clone()} }
+func (c keepaliveCreds) Clone() transportCreds {
+	return keepaliveCreds{c.transportCreds.Clone(), c.newest}
+}

@@ -1,19 +1,23 @@
 package rpc
 
 import (
+	"context"
 	"net"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 func TestEnableKeepalive(t *testing.T) {
 	for name, mind := range map[string]func(dialled, accepted net.Conn) (net.Conn, error){
 		"accepted connection": func(_, accepted net.Conn) (net.Conn, error) { return accepted, enableKeepalive(accepted) },
 		"dialled connection": func(dialled, _ net.Conn) (net.Conn, error) {
-			_, _, err := keepaliveCreds{insecure.NewCredentials()}.Clone().ClientHandshake(t.Context(), "", dialled)
+			_, _, err := keepaliveCreds{insecure.NewCredentials(), new(newestSocket)}.Clone().ClientHandshake(t.Context(), "", dialled)
 			return dialled, err
 		},
 	} {
@@ -77,5 +81,55 @@ func TestEnableKeepaliveIgnoresPipes(t *testing.T) {
 	defer b.Close()
 	if err := enableKeepalive(a); err != nil {
 		t.Errorf("in-memory connection: %v", err)
+	}
+}
+
+// plainCreds is credentials that only claim to use TLS. They send the socket of each connection to a channel.
+type plainCreds struct {
+	transportCreds
+	sockets chan *net.TCPConn
+}
+
+func (c plainCreds) ClientHandshake(_ context.Context, _ string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c.sockets <- raw.(*net.TCPConn)
+	return raw, credentials.TLSInfo{}, nil
+}
+
+func TestAStreamToASilentServerIsAcknowledgedUntilPacketsAreLost(t *testing.T) {
+	t.Parallel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(err)
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { <-s.Context().Done(); return nil }))
+	go server.Serve(l)
+	defer server.Stop()
+	creds := plainCreds{insecure.NewCredentials(), make(chan *net.TCPConn, 1)}
+	conn, err := DialWith(l.Addr().String(), creds)
+	must(err)
+	defer conn.Close()
+	if IsAcknowledged(conn) {
+		t.Error("a client without a connection is acknowledged")
+	}
+	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/silent/Call")
+	must(err)
+	if !IsAcknowledged(conn) {
+		t.Fatal("a new stream is not acknowledged")
+	}
+	raw, err := (<-creds.sockets).SyscallConn()
+	must(err)
+	dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	must(raw.Control(func(fd uintptr) {
+		must(unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll))
+	}))
+	for heartbeats := time.Tick(20 * time.Millisecond); IsAcknowledged(conn); <-heartbeats {
+		must(stream.SendMsg(&emptypb.Empty{}))
+	}
+	if err := stream.Context().Err(); err != nil {
+		t.Errorf("the loss showed only when the stream had ended: %v", err)
 	}
 }

@@ -36,3 +36,13 @@ func setRetransmission(raw syscall.RawConn) error {
 	})
 	return errors.Join(err, refused)
 }
+
+// isAcknowledged reports whether a TCP socket has had no timeout since its last acknowledgement. The kernel counts probes
+// in place of retransmissions if it cannot send at all, for example without a route.
+func isAcknowledged(raw syscall.RawConn) (ok bool) {
+	err := raw.Control(func(fd uintptr) {
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		ok = err == nil && info.Retransmits == 0 && info.Probes == 0
+	})
+	return err == nil && ok
+}

@@ -12,3 +12,6 @@ func socketUID(syscall.RawConn) (uint32, error) { return 0, errors.ErrUnsupporte
 
 // setRetransmission keeps the defaults of the system. The calls of a client have their own time limits.
 func setRetransmission(syscall.RawConn) error { return nil }
+
+// isAcknowledged returns false. Only agents ask, and they run on Linux.
+func isAcknowledged(syscall.RawConn) bool { return false }

@@ -45,6 +45,7 @@ type member struct {
 	// lastAck is when a manager last confirmed that the leader had received a heartbeat, in
 	// Unix nanoseconds.
 	lastAck atomic.Int64
+	dials   atomic.Int64 // counts its connections
 	beats   heartbeatTimes
 	worker  *light // nil for a real agent
 }
@@ -102,6 +103,7 @@ func join(ctx context.Context, s *swarm, token ca.Token, number int) (*member, e
 
 // dial connects from the member's own address.
 func (m *member) dial(ctx context.Context, address string) (net.Conn, error) {
+	m.dials.Add(1)
 	n := m.number + 1
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+n>>16), byte(n>>8), byte(n))}}
 	return d.DialContext(ctx, "tcp", address)

@@ -1,6 +1,8 @@
 package main
 
-import "context"
+import (
+	"context"
+)
 
 // none is the target of a figure that is only reported.
 var none target
@@ -22,6 +24,8 @@ var scenarios = []scenario{
 		"all running, against base": none, "manager CPU a task, against base": atMost(1.3)})},
 	{name: "deploy-million", managers: 1, agents: 10_000, replicas: 1_000_000, kind: lightAgents, setup: managers, slow: true, measure: curve, rows: map[string]target{
 		"all running": atMost(90), "manager's peak RSS": atMost(2560), "live heap a task": none}},
+	{name: "overload", managers: 1, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
+	{name: "overload", managers: 3, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
 		"rolled": atMost(0.8), "reported completed": none, "written a task": atMost(400)})},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: realAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{

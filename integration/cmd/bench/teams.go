@@ -28,7 +28,15 @@ const (
 	teamCreations = 10
 )
 
+// The figures for the new stacks. A tenth of them is deployed before the early ones, and nine tenths before the last ones.
+const (
+	allStacks  = "manager CPU, all new stacks"
+	earlyStack = "manager CPU, an early new stack"
+	lastStack  = "manager CPU, a last new stack"
+)
+
 var teamRows = map[string]target{
+	allStacks: atMost(120), earlyStack: none, lastStack: none,
 	"manager CPU, service ls of an admin": none, "manager CPU, service ls of a team": none, "service ls, team against admin": atMost(1),
 	"manager CPU, stack deploy of an admin": none, "manager CPU, stack deploy of a team": none, "stack deploy, team against admin": atMost(1),
 }
@@ -80,7 +88,6 @@ func (env *environment) createTeams(ctx context.Context, count int) error {
 		creations.Go(func() error {
 			return env.runCtl(ctx, local+fmt.Sprint("team create --limit-memory 50GiB --limit-rate 100000 t", i))
 		})
-		commands = append(commands, env.teamDeploy(fmt.Sprint("t", i)))
 	}
 	if err := creations.Wait(); err != nil {
 		return err
@@ -94,13 +101,39 @@ func (env *environment) createTeams(ctx context.Context, count int) error {
 			return err
 		}
 	}
-	for i := range count * teamServices {
-		name := fmt.Sprintf("t%d_s%d", i/teamServices, i%teamServices)
-		if _, err := env.until(ctx, name, time.Now(), func(v *controlv1.ServiceView) bool { return v.GetRunning() == teamReplicas }); err != nil {
+	return env.deployStacks(ctx, local, count)
+}
+
+// deployStacks deploys the first stack of each team, one after another. flags select the manager.
+func (env *environment) deployStacks(ctx context.Context, flags string, count int) error {
+	start, err := env.swarm.mark()
+	if err != nil {
+		return err
+	}
+	used := []time.Duration{0} // by the number of stacks
+	for i := range count {
+		err := env.deployStack(ctx, flags, fmt.Sprint("t", i))
+		u, usageErr := env.since(start)
+		if err := errors.Join(err, usageErr); err != nil {
 			return err
 		}
+		used = append(used, u.cpu)
 	}
+	tenth := max(1, count/10)
+	mean := func(first int) float64 { return (used[first+tenth] - used[first]).Seconds() * 1000 / float64(tenth) }
+	env.record(allStacks, "s", cpu, used[count].Seconds())
+	env.record(earlyStack, "ms", cpu, mean(count/10))
+	env.record(lastStack, "ms", cpu, mean(count-tenth))
 	return nil
+}
+
+// deployStack returns when all tasks of a new stack run.
+func (env *environment) deployStack(ctx context.Context, flags, stack string) error {
+	err := env.runCtl(ctx, flags+env.teamDeploy(stack))
+	for i := 0; i < teamServices && err == nil; i++ {
+		_, err = env.until(ctx, fmt.Sprintf("%s_s%d", stack, i), time.Now(), func(v *controlv1.ServiceView) bool { return v.GetRunning() == teamReplicas })
+	}
+	return err
 }
 
 func (env *environment) teamDeploy(stack string) string {

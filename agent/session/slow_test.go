@@ -1,0 +1,129 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+)
+
+// fixtureLease is the lease of the fake managers.
+const fixtureLease = 12 * time.Second
+
+// startOverTCP starts the client with connections whose packets are acknowledged until the result is set.
+func (f *fixture) startOverTCP(t *testing.T) (dropped *atomic.Bool) {
+	dropped = new(atomic.Bool)
+	f.isAcknowledged = func(*grpc.ClientConn) bool { return !dropped.Load() }
+	f.start(t)
+	within(t, time.Second, "the first session", func() bool { return f.Status().Confirmed })
+	return dropped
+}
+
+// stallLeader lets no manager confirm a heartbeat for a time, and waits for the next confirmation.
+func (f *fixture) stallLeader(t *testing.T, d time.Duration) {
+	for _, m := range f.managers {
+		m.set(func() { m.noConfirm = true })
+	}
+	time.Sleep(d)
+	for _, m := range f.managers {
+		m.set(func() { m.noConfirm = false })
+	}
+	within(t, fixtureLease/3, "a confirmation", func() bool { return f.Status().Confirmed })
+}
+
+func (f *fixture) sessionsOpened() (n int) {
+	for _, m := range f.managers {
+		n += len(m.openings())
+	}
+	return n
+}
+
+func TestASlowLeaderCostsAtMostOneNewSession(t *testing.T) {
+	for name, tt := range map[string]struct{ managers, want int }{"one manager": {1, 0}, "three managers": {3, 1}} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, tt.managers, func(t *testing.T, f *fixture) {
+				f.startOverTCP(t)
+				for range 5 {
+					f.stallLeader(t, 2*fixtureLease)
+				}
+				if got := f.sessionsOpened() - 1; got != tt.want {
+					t.Errorf("%d new sessions, want %d", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+func TestAnOverloadDoesNotHideAFailedManager(t *testing.T) {
+	for name, tt := range map[string]struct {
+		managers     int
+		after, limit time.Duration
+		dropsPackets bool
+	}{
+		"its host is dead":              {3, fixtureLease / 4, fixtureLease * 2 / 3, true},
+		"the only connection is dead":   {1, 0, fixtureLease * 2 / 3, true},
+		"it hangs after the overload":   {3, fixtureLease * 3 / 2, fixtureLease * 2 / 3, false},
+		"it hangs during the overload":  {3, fixtureLease / 4, (slowLeases + 1) * fixtureLease, false},
+		"a proxy swallows the messages": {1, 0, (slowLeases + 1) * fixtureLease, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, tt.managers, func(t *testing.T, f *fixture) {
+				dropped := f.startOverTCP(t)
+				f.stallLeader(t, fixtureLease)
+				time.Sleep(tt.after)
+				m, before := f.current(t), f.sessionsOpened()
+				m.set(func() { m.noConfirm = true })
+				dropped.Store(tt.dropsPackets)
+				within(t, tt.limit, "a new session", func() bool { return f.sessionsOpened() > before })
+			})
+		})
+	}
+}
+
+func TestOneHungManagerAfterAnotherIsNoOverload(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.startOverTCP(t)
+		for range 3 {
+			m := f.current(t)
+			m.set(func() { m.noConfirm = true })
+			within(t, fixtureLease*2/3, "another manager", func() bool { return f.Status().Manager != m.entry && f.Status().Confirmed })
+			m.set(func() { m.noConfirm = false })
+		}
+	})
+}
+
+func TestAClientThatReusesAConnectionFindsAnyQuorum(t *testing.T) {
+	for name, managers := range map[string]int{"three": 3, "five": 5} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, managers, func(t *testing.T, f *fixture) {
+				var dials atomic.Int64
+				f.cfg.Dial = func(ctx context.Context, to *cav1.Manager) (*grpc.ClientConn, error) {
+					dials.Add(1)
+					return f.dial(ctx, to)
+				}
+				f.startOverTCP(t)
+				first := f.current(t)
+				for _, m := range f.managers {
+					m.set(func() { m.noConfirm, m.end = true, &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND} })
+				}
+				time.Sleep(time.Minute)
+				if got := dials.Load() - 1; managers == 3 && got != 1 {
+					t.Errorf("%d new connections, want 1", got)
+				}
+				// The quorum returns among the managers that the client has tried least.
+				others := slices.DeleteFunc(slices.Clone(f.managers), func(m *manager) bool { return m == first })
+				slices.SortFunc(others, func(a, b *manager) int { return len(a.openings()) - len(b.openings()) })
+				for _, m := range others[:managers/2+1] {
+					m.set(func() { m.noConfirm, m.end = false, nil })
+				}
+				within(t, fixtureLease/3, "a session with the quorum", func() bool { return f.Status().Confirmed })
+			})
+		})
+	}
+}
