@@ -16,9 +16,10 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot.
+// hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot, or waits for one.
 func (sp *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
-	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) || len(sp.followed(number, slot)) > 0
+	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) ||
+		len(sp.followed(number, slot)) > 0 || sp.awaitedPin(number, slot) != ""
 }
 
 // placePinned places tasks of a revision that has pinned volumes. Their names can differ between the
@@ -32,7 +33,7 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 			places[i].reason = err.Error()
 			continue
 		}
-		if reason := cmp.Or(sp.moving(volumes, o), sp.unknownLocation(volumes, o)); reason != "" {
+		if reason := cmp.Or(sp.awaitedPin(number, r.slot), sp.moving(volumes, o), sp.unknownLocation(volumes, o)); reason != "" {
 			places[i].reason = reason
 			o.addRefusal(schedule.Outcome{Reason: reason})
 			continue

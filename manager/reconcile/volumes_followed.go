@@ -110,6 +110,8 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 		return false
 	}
 	switch use := f.useOf(v); {
+	case RequiresPin(f.service, v.GetName()):
+		return true
 	case use.own:
 		return false
 	case slices.Contains(use.elsewhere, number): // a rollback can restore constraints that lead to the former data

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -162,7 +163,7 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 func lostPinWarnings(snap *store.Snapshot, name string) []string {
 	var services []string
 	for svc := range snap.Services() {
-		if !svc.GetRemoving() && followsPin(snap, svc, name) {
+		if !svc.GetRemoving() && !reconcile.RequiresPin(svc, name) && followsPin(snap, svc, name) {
 			services = append(services, svc.GetSpec().GetName())
 		}
 	}
@@ -171,6 +172,20 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 	}
 	return []string{fmt.Sprintf("volume %s: without the option pin, %s will not pin the next volume, and a later task can start on a node without its data; "+
 		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
+}
+
+// waitingJobWarnings returns a warning if jobs will wait for the next pin of a volume.
+func waitingJobWarnings(snap *store.Snapshot, name string) []string {
+	var jobs []string
+	for svc := range snap.Services() {
+		if !svc.GetRemoving() && reconcile.RequiresPin(svc, name) {
+			jobs = append(jobs, svc.GetSpec().GetName())
+		}
+	}
+	if len(jobs) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("volume %s: the runs of %s wait until another service pins it again, or you do with: %s", name, display.ServiceNames(jobs), phrase.PinCommand(name))}
 }
 
 // NeededBy returns the pinned volumes that a task without a node needs, if they exist.

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -105,4 +107,34 @@ func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.wantPin("data", "dev01")
+}
+
+// TestAJobWaitsForTheNextPin: a backup would save an empty volume, and then stay with it.
+func TestAJobWaitsForTheNextPin(t *testing.T) {
+	t.Parallel()
+	for _, options := range []map[string]string{nil, {"pin": "true"}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newSearchWorld(t, nil)
+			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
+			w.pin("data")
+			job := plainService("data", 1)
+			job.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
+			job.Template.Container.Mounts[0].VolumeOptions = options
+			w.Create(job)
+			w.wantPlaces("dev03*")
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
+			if got, want := w.unpin(), "the runs of service db wait"; !strings.Contains(got, want) {
+				t.Errorf("warnings %q, want %q", got, want)
+			}
+			w.wantPlaces("pending")
+			w.restart()
+			w.wantPlaces("pending")
+			w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true --node NODE data")
+			if err := w.createPin("dev02"); err != nil {
+				t.Fatal(err)
+			}
+			w.reportVolumes(2)
+			w.wantPlaces("dev02*")
+		})
+	}
 }
