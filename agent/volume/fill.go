@@ -56,6 +56,8 @@ func fill(ctx context.Context, data *os.Root, source string) error {
 		if len(names) > 1 || len(names) == 1 && names[0] != copyingDir {
 			return nil
 		}
+		// PostgreSQL refuses a directory that has it, and fsck creates it again. It stays if it has files.
+		_ = data.Remove(lostAndFound)
 		if err := copyComplete(ctx, data, source); err != nil {
 			return err
 		}

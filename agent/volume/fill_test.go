@@ -108,6 +108,18 @@ func TestAnEmptyVolumeGetsTheContentOfTheImage(t *testing.T) {
 	}
 }
 
+func TestANewDiskLosesItsLostAndFoundOnlyIfThatIsEmpty(t *testing.T) {
+	t.Parallel()
+	for dir, stays := range map[string]bool{lostAndFound: false, lostAndFound + "/#12": true} {
+		m, task, v, data := attached(t)
+		must(t, os.MkdirAll(filepath.Join(data, dir), 0o700))
+		must(t, m.Fill(t.Context(), task, v, t.TempDir()))
+		if _, err := os.Stat(filepath.Join(data, dir)); (err == nil) != stays {
+			t.Errorf("%s: %v; want it to stay: %v", dir, err, stays)
+		}
+	}
+}
+
 func TestAVolumeWithContentGetsNothingFromTheImage(t *testing.T) {
 	testenv.Need(t, testenv.Root)
 	t.Parallel()
