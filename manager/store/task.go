@@ -60,6 +60,14 @@ func (t *Task) Status() *modelv1.TaskStatus {
 	return &modelv1.TaskStatus{State: t.Observed, At: t.ObservedAt, AgentAt: t.AgentAt}
 }
 
+// ErrorText returns the error of t for people, or "". After a power cut, the agent knows only that the container is gone.
+func (t *Task) ErrorText() string {
+	if t.HostLost && t.RanAt != 0 {
+		return "task: its host restarted"
+	}
+	return t.Detail.GetError()
+}
+
 // Terminal reports whether t has ended.
 func (t *Task) Terminal() bool { return taskstate.Terminal(t.Observed) }
 

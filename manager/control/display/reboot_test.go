@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,5 +22,21 @@ func TestARebootCountsUntilTheAgentCanHaveReportedItsTasks(t *testing.T) {
 	w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: long, Conditions: silent})
 	if got := LastReboot(w.Snapshot(), w.Snapshot().Node(swarmtest.Num(1))); got != long {
 		t.Errorf("the reboot while the container runtime does not answer = %d, want %d", got, long)
+	}
+}
+
+func TestATaskThatAPowerCutHasEndedSaysSo(t *testing.T) {
+	t.Parallel()
+	const reported = "the agent's error"
+	snap := swarmtest.New(t).Snapshot()
+	for task, want := range map[*store.Task]string{
+		{HostLost: true, RanAt: 1}: "task: its host restarted",
+		{HostLost: true}:           reported, // its start after the reboot has failed
+		{RanAt: 1}:                 reported,
+	} {
+		task.Detail = &modelv1.TaskStatus{Error: reported}
+		if got := Task(snap, task).GetTask().GetStatus().GetError(); got != want || task.Detail.GetError() != reported {
+			t.Errorf("%+v is shown with %q, want %q and an unchanged record", task, got, want)
+		}
 	}
 }

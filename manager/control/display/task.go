@@ -7,6 +7,7 @@ import (
 	"time"
 
 	units "github.com/docker/go-units"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
@@ -25,6 +26,10 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 		Task:        t.Proto(),
 		ServiceName: snap.Service(t.Service).GetSpec().GetName(),
 		Image:       snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetImage(),
+	}
+	if t.HostLost {
+		v.Task.Status = proto.CloneOf(t.Status())
+		v.Task.Status.Error = t.ErrorText()
 	}
 	if t.Node.IsZero() {
 		v.Task.Reason = pendingReason(snap, t)

@@ -62,7 +62,7 @@ func (e *taskEvent) reason() string {
 	case pending:
 		return e.task.Reason
 	}
-	return e.task.Detail.GetError()
+	return e.task.ErrorText()
 }
 
 // size returns the approximate memory use in bytes, including the task record.

@@ -55,8 +55,8 @@ func (e *explainer) task(t *store.Task) {
 			next = fmt.Sprintf("the task after it is %s on %s: %s", o.ID.Short(), e.nodeName(o.Node), taskstate.Name(o.Observed))
 		}
 	}
-	text := cmp.Or(t.Reason, t.Status().GetError(), "it was replaced or is not needed any more")
-	if failure := t.Status().GetError(); failure != "" && failure != text {
+	text := cmp.Or(t.Reason, t.ErrorText(), "it was replaced or is not needed any more")
+	if failure := t.ErrorText(); failure != "" && failure != text {
 		text += "; its error: " + failure
 	}
 	e.add(rankNoted, display.TaskName(e.snap, t)+": "+text, "ctl service ps --no-trunc "+shortServiceName(e.snap, t), next)
@@ -215,12 +215,12 @@ func noRestart(svc *modelv1.Service) string {
 
 // errorText returns why a task has failed, for example "task: non-zero exit (1)".
 func errorText(t *store.Task) string {
-	return cmp.Or(t.Status().GetError(), "its state is "+taskstate.Name(t.Observed))
+	return cmp.Or(t.ErrorText(), "its state is "+taskstate.Name(t.Observed))
 }
 
 // errorCommand returns the command for the error of a task. The agent reports errors as text.
 func (e *explainer) errorCommand(t *store.Task) string {
-	name, text := e.snap.Service(t.Service).GetSpec().GetName(), t.Status().GetError()
+	name, text := e.snap.Service(t.Service).GetSpec().GetName(), t.ErrorText()
 	switch rejected := t.Observed == taskstate.Rejected; {
 	case rejected && strings.Contains(text, "/hosts.toml"): // plain HTTP, a private CA, or a fault in the file
 		return "vi /etc/containerd/certs.d/REGISTRY/hosts.toml"
@@ -238,7 +238,7 @@ func (e *explainer) errorCommand(t *store.Task) string {
 
 // loadHint returns the way to run an image that is in no registry if t was rejected for its image, and otherwise "".
 func loadHint(t *store.Task) string {
-	if text := t.Status().GetError(); t.Observed != taskstate.Rejected || !phrase.IsRegistryError(text) || phrase.IsUnusableImage(text) {
+	if text := t.ErrorText(); t.Observed != taskstate.Rejected || !phrase.IsRegistryError(text) || phrase.IsUnusableImage(text) {
 		return ""
 	}
 	return "if the image is in no registry, ctl image load FILE gives it to the nodes"
