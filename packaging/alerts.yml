@@ -55,6 +55,12 @@ groups:
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10
         annotations:
           summary: "The service {{ $labels.service }} has lacked tasks for more than 5 of the last 10 minutes. The command ctl explain shows the reason."
+      - alert: SkepJobMissesRuns
+        # "min": a manager that is cut off sees no new runs.
+        expr: min by (service) (skep_job_missed_runs) >= 2
+        for: 1m
+        annotations:
+          summary: "The job {{ $labels.service }} has completed no run for {{ $value }} scheduled times. The command ctl explain shows the reason."
       - alert: SkepNodeDisconnected
         expr: skep_agent_session_up == 0
         for: 30s

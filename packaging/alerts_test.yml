@@ -70,6 +70,19 @@ tests:
           - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
           - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
 
+  - name: one job misses two runs, and a manager that is cut off sees no runs of another
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_job_missed_runs{job="skep",instance="a",service="failing"}', values: 1x50 2x12}
+      - {series: 'skep_job_missed_runs{job="skep",instance="a",service="failed-once"}', values: 1x62}
+      - {series: 'skep_job_missed_runs{job="skep",instance="a",service="healthy"}', values: 0x62}
+      - {series: 'skep_job_missed_runs{job="skep",instance="b",service="healthy"}', values: 0+1x62}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepJobMissesRuns",service="failing"}', value: 1}
+
   - name: a root rotation waits for a node and a user
     interval: 1h
     input_series:

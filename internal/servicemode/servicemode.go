@@ -4,7 +4,11 @@
 // Package manager/orchestrate plans the tasks of each mode.
 package servicemode
 
-import modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+import (
+	"slices"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
 
 const (
 	// MaxKeptRuns limits the runs in a service record.
@@ -18,6 +22,16 @@ func LastRun(s *modelv1.Service) *modelv1.JobRun {
 		return nil
 	}
 	return runs[len(runs)-1]
+}
+
+// LastCompleted returns the newest run of a job that has completed, or nil.
+func LastCompleted(s *modelv1.Service) *modelv1.JobRun {
+	for _, run := range slices.Backward(s.GetJob().GetRuns()) {
+		if run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+			return run
+		}
+	}
+	return s.GetJob().GetLastCompleted()
 }
 
 // IsJob reports whether the tasks of a service run to completion.

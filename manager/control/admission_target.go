@@ -16,7 +16,7 @@ func (a *admission) applySettings() error {
 	old, at := a.old.GetSpec(), now(a.tx.Snapshot)
 	a.svc.Spec = a.spec
 	if a.template == nil || proto.Equal(a.running, a.template) {
-		updateJob(a.svc, old, false, false, at)
+		updateJob(a.tx.Snapshot, a.svc, old, false, false)
 		if proto.Equal(old, a.spec) { // an unchanged request resumes a paused update
 			orchestrate.Resume(a.svc, at)
 		} else {
@@ -31,7 +31,7 @@ func (a *admission) applySettings() error {
 	if err := a.addRevision(a.template); err != nil {
 		return err
 	}
-	updateJob(a.svc, old, true, a.old != nil && a.template.GetForce() != a.running.GetForce(), at)
+	updateJob(a.tx.Snapshot, a.svc, old, true, a.old != nil && a.template.GetForce() != a.running.GetForce())
 	return nil
 }
 

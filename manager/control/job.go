@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/calendar"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -26,9 +27,8 @@ func checkNewZone(old, spec *modelv1.ServiceSpec) error {
 }
 
 // updateJob prepares svc, a job whose spec replaces old, for its next runs. A new schedule counts
-// from now. forced requests a run; without a schedule, each new template does. now is Unix
-// nanoseconds of log time.
-func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forced bool, now int64) {
+// from now. forced requests a run; without a schedule, each new template does.
+func updateJob(snap *store.Snapshot, svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forced bool) {
 	if !servicemode.IsJob(svc.GetSpec()) {
 		return
 	}
@@ -38,13 +38,16 @@ func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forc
 			svc.Job = &modelv1.JobStatus{}
 		}
 		svc.Job.ScheduledUntil = time.Now().UnixNano() // schedules follow the clock, and log time can be ahead of it
+		if snap.FeatureLevel() >= featurelevel.Fifth {
+			svc.Job.ScheduledSince = svc.Job.GetScheduledUntil()
+		}
 	}
 	// A scheduled run does not continue with more completions, so more of them need a new run.
 	last := servicemode.LastRun(svc)
 	more := svc.GetSpec().GetReplicatedJob().GetCompletions() > old.GetReplicatedJob().GetCompletions()
 	ended := last == nil || last.GetScheduledAt() != 0 && last.GetEndedAt() != 0
 	if forced || is == nil && (newTemplate || more && ended) {
-		orchestrate.StartRun(svc, 0, now)
+		orchestrate.StartRun(svc, 0, now(snap))
 	}
 }
 

@@ -186,6 +186,12 @@ func (p *jobPlanner) dropOldRuns() {
 		ended--
 	}
 	if ended > keep {
-		p.editService(func(s *modelv1.Service) { s.Job.Runs = s.GetJob().GetRuns()[ended-keep:] })
+		p.editService(func(s *modelv1.Service) {
+			completed := servicemode.LastCompleted(s)
+			s.Job.Runs, s.Job.LastCompleted = s.GetJob().GetRuns()[ended-keep:], nil
+			if p.KeepsLastCompleted && servicemode.LastCompleted(s) == nil {
+				s.Job.LastCompleted = completed
+			}
+		})
 	}
 }

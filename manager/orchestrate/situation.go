@@ -41,6 +41,8 @@ type Situation struct {
 	SlotsHaveData bool
 	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.
 	Remembers bool
+	// KeepsLastCompleted is true if the store keeps the last completed run of a job, which needs feature level 5.
+	KeepsLastCompleted bool
 	// Holds is true if the nodes can hold a successor. Otherwise stop-first stops a task before its successor exists.
 	Holds bool
 	// AwaitsLeases is true if no container of the exclusive service can start, because unknown ones may run.

@@ -50,6 +50,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	return orchestrate.Situation{
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
 		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(), AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
+		KeepsLastCompleted: sp.snap.FeatureLevel() >= featurelevel.Fifth,
 		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,

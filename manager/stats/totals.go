@@ -70,6 +70,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
+	// ScheduledJobs has the jobs with a schedule, by name.
+	ScheduledJobs map[string]ScheduledJob
 	// UntrustedServices counts the services whose current settings have an image that the rules for images do not trust.
 	UntrustedServices int
 	// NextExpiry is the earliest expiry of all nodes' certificates; zero without one.
@@ -80,7 +82,7 @@ type ObjectCounts struct {
 }
 
 // CountObjects counts the objects of snap. It takes up to 20 ms for each 100,000 tasks. now is
-// this host's clock, with which it checks the certificates.
+// this host's clock, with which it checks certificates and schedules.
 func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	n := snap.Counts()
 	c := ObjectCounts{
@@ -99,6 +101,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	}
 	lost := c.nodes(snap, now)
 	c.MissingTasks, c.UntrustedServices = missingTasks(snap, lost), untrustedServices(snap)
+	c.ScheduledJobs = scheduledJobs(snap, now)
 	var states [1024 / 32]int // states are multiples of 32
 	unknown := 0
 	for t := range snap.Tasks() {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/manager"
+	"github.com/skep-project/skep/manager/stats"
 )
 
 // clusterMetrics are the metrics of a manager's replica. They are equal on all managers
@@ -26,6 +27,10 @@ var clusterMetrics = []metric{
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Tasks })),
 	values(prometheus.GaugeValue, "cluster_missing_tasks", "Tasks that a service needs and that do not run; absent for other services and for jobs.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.MissingTasks })),
+	values(prometheus.GaugeValue, "job_last_success_seconds", "Unix time at which the last completed run of a scheduled job ended; 0 without one.", []string{"service"},
+		perJob(func(j stats.ScheduledJob) float64 { return unixSeconds(j.LastSuccess) })),
+	values(prometheus.GaugeValue, "job_missed_runs", "Scheduled times of a job since its last completed run, up to 100.", []string{"service"},
+		perJob(func(j stats.ScheduledJob) float64 { return float64(j.MissedRuns) })),
 	gauge("cluster_untrusted_services", "Services with an image that the rules for images do not trust.", ofManager(func(m *manager.Stats) float64 { return float64(m.Objects.UntrustedServices) })),
 	values(prometheus.GaugeValue, "cluster_nodes", "Nodes of the swarm by state.", []string{"state"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Nodes })),
@@ -52,6 +57,18 @@ var clusterMetrics = []metric{
 			send(age.Seconds(), name)
 		}
 	}),
+}
+
+// perJob returns the reader of a value that each scheduled job has.
+func perJob(read func(stats.ScheduledJob) float64) func(*Sample, emit) {
+	return func(f *Sample, send emit) {
+		if f.Manager == nil {
+			return
+		}
+		for name, job := range f.Manager.Objects.ScheduledJobs {
+			send(read(job), name)
+		}
+	}
 }
 
 // maxStragglers limits the series of rootStragglers. Further nodes and users appear when the first ones have renewed.
