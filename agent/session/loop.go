@@ -155,8 +155,7 @@ func (l *loop) outdated() bool { return l.main != nil && l.main.certificate != l
 // heartbeats of k in time.
 func (l *loop) handleUnconfirmed(ctx context.Context, k *managerStream) {
 	l.overload.lateAt = time.Now()
-	// The manager of next has just reached the leader, so a third one would wait for that leader too.
-	if (k == l.next || l.overload.active) && k.isConnected() {
+	if l.waitsFor(k) {
 		return
 	}
 	if k == l.next {

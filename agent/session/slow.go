@@ -17,6 +17,16 @@ func (ms *managerStream) isConnected() bool {
 	return time.Since(*ms.receivedAt.Load()) < slowLeases*lease && ms.client.isAcknowledged(ms.conn)
 }
 
+// waitsFor reports whether a late confirmation of k is no reason for another session.
+func (l *loop) waitsFor(k *managerStream) bool {
+	// A second manager has just reached the leader, so a third one would wait for that leader too. A renewal has tried no second one.
+	isLastChoice := k == l.next && (l.main == nil || !sameManager(k.manager, l.main.manager) || len(l.candidates()) == 1)
+	// Only confirmations extend an overload: a session that the leader ignores still gets assignments.
+	_, lease := k.heartbeats.timings()
+	isOverloaded := l.overload.active && time.Since(l.overload.confirmedAt) < slowLeases*lease
+	return (isLastChoice || isOverloaded) && k.isConnected()
+}
+
 // isSlow reports whether a stream that has had no confirmation yet is older than a manager without load needs for one. It is
 // false for nil.
 func (ms *managerStream) isSlow() bool {
@@ -48,12 +58,12 @@ type overload struct {
 	active bool
 	// otherWasSlow is true if another manager has neither confirmed nor refused in time since the last confirmation.
 	otherWasSlow bool
-	// lateAt is the last time at which a confirmation was overdue.
-	lateAt time.Time
+	// lateAt is the last time at which a confirmation was overdue, and confirmedAt the last at which one arrived.
+	lateAt, confirmedAt time.Time
 }
 
 // confirm records a confirmation.
 func (o *overload) confirm(now time.Time, lease time.Duration) {
 	o.active = (o.active || o.otherWasSlow) && now.Sub(o.lateAt) < lease
-	o.otherWasSlow = false
+	o.otherWasSlow, o.confirmedAt = false, now
 }

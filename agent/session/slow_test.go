@@ -127,3 +127,36 @@ func TestAClientThatReusesAConnectionFindsAnyQuorum(t *testing.T) {
 		})
 	}
 }
+
+// A root rotation renews the certificates of all nodes within seconds.
+func TestARenewalDoesNotHideAManagerThatLosesTheLeader(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.startOverTCP(t)
+		m := f.current(t)
+		m.set(func() { m.noConfirm = true })
+		f.Renewed()
+		within(t, fixtureLease*5/6, "another manager", func() bool { return f.Status().Manager != m.entry && f.Status().Confirmed })
+	})
+}
+
+// The leader ignores a session after it has counted a newer one, even if the client has given that up.
+func TestOtherMessagesDoNotHideAManagerThatConfirmsNothing(t *testing.T) {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.startOverTCP(t)
+		f.stallLeader(t, fixtureLease)
+		time.Sleep(fixtureLease / 4)
+		m := f.current(t)
+		m.set(func() { m.noConfirm = true })
+		for range slowLeases + 1 {
+			time.Sleep(fixtureLease)
+			m.set(func() {
+				for s := range m.sessions {
+					s.Send(&dispatchv1.SessionResponse{Desired: &dispatchv1.DesiredNodeState{}})
+				}
+			})
+		}
+		if !f.Status().Confirmed {
+			t.Error("the client stays with a manager that confirms nothing")
+		}
+	})
+}
