@@ -57,6 +57,9 @@ func StillWithheld(w *modelv1.WithheldNames, running, next *modelv1.TaskTemplate
 	}
 	w.Aliases = slices.DeleteFunc(w.Aliases, func(alias string) bool { return hasAlias(next, alias) && !hasAlias(running, alias) })
 	w.Hostnames = slices.DeleteFunc(w.Hostnames, func(name string) bool { return hostnameOf(next) == name && hostnameOf(running) != name })
+	if slices.Contains(w.GetHostnames(), hostnameOf(next)) { // unlike an alias, it would enter a new network without being named
+		return w
+	}
 	for _, m := range next.GetNetworks() {
 		same := func(old *modelv1.NetworkMembership) bool { return bytes.Equal(old.GetNetwork(), m.GetNetwork()) }
 		if !slices.ContainsFunc(running.GetNetworks(), same) && WithholdsIn(w, m) {

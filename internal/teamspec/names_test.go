@@ -33,11 +33,23 @@ func TestAHostNameIsWithheldUnlessTheTeamOwnsEachOfItsValues(t *testing.T) {
 	}
 }
 
-func TestANetworkThatAnOperatorAddsGetsAllNames(t *testing.T) {
+func TestANetworkThatAnOperatorAddsGetsItsAliases(t *testing.T) {
 	t.Parallel()
-	running, next := inNetworks("db", "front"), inNetworks("db", "front", "metrics")
+	running, next := inNetworks("", "front"), inNetworks("", "front", "metrics")
+	for _, m := range slices.Concat(running.GetNetworks(), next.GetNetworks()) {
+		m.Aliases = []string{"db"}
+	}
 	w := StillWithheld(withheld(t, running), running, next)
 	if !WithholdsIn(w, next.GetNetworks()[0]) || WithholdsIn(w, next.GetNetworks()[1]) || !slices.Equal(Unresolved(w, next), []string{"db"}) {
 		t.Errorf("got %v, want db withheld only in front", w)
+	}
+}
+
+func TestANetworkThatAnOperatorAddsGetsNoHostNameOfTheFormerTeam(t *testing.T) {
+	t.Parallel()
+	running, next := inNetworks("pay.example.com", "shop_back"), inNetworks("pay.example.com", "shop_back", "front")
+	w := StillWithheld(withheld(t, running), running, next)
+	if !WithholdsIn(w, next.GetNetworks()[1]) || !slices.Equal(Unresolved(w, next), []string{"pay.example.com"}) {
+		t.Errorf("got %v, want the host name withheld in front", w)
 	}
 }
