@@ -2,6 +2,7 @@ package streams
 
 import (
 	"context"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -34,6 +35,10 @@ const (
 // viewers is the caller under which the streams of all callers without the permission to run programs are counted.
 const viewers = "viewers"
 
+// teamPrefix begins the caller under which the streams of all users with the same teams are counted. Together they have the
+// share of one caller, because each login of a team is another user.
+const teamPrefix = "team "
+
 // everybody is the caller under which all streams are counted.
 const everybody = ""
 
@@ -55,6 +60,9 @@ func callersOf(ctx context.Context) []string {
 	names := []string{everybody, caller.Key() + "@" + caller.SocketNode.String()}
 	if role := caller.UserRole; role != modelv1.UserRole_USER_ROLE_UNSPECIFIED && !rpc.Grants(role, rpcv1.Need_NEED_EXEC) {
 		names = append(names, viewers)
+	}
+	if teams := rpc.TeamsOf(ctx); len(teams) > 0 {
+		names = append(names, teamPrefix+strings.Join(teams, ", "))
 	}
 	return names
 }
@@ -84,10 +92,12 @@ func (c counts) enter(ctx context.Context, n *modelv1.Node) (leave func(), err e
 // check returns an error if a caller has no room for another stream to a node.
 func (c counts) check(all, here place, n *modelv1.Node) error {
 	quarters, whose := callerQuarters, "the caller has"
-	switch all.caller {
-	case everybody:
+	switch {
+	case strings.HasPrefix(all.caller, teamPrefix):
+		whose = "the users of " + all.caller + " have"
+	case all.caller == everybody:
 		quarters, whose = 4, "this manager has"
-	case viewers:
+	case all.caller == viewers:
 		quarters, whose = viewerQuarters, "users who may not run programs have"
 	}
 	switch {

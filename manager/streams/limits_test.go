@@ -96,3 +96,17 @@ func TestOneCallerLeavesRoomForOthers(t *testing.T) {
 		f.open(f.as("dashboard", modelv1.UserRole_USER_ROLE_OPERATOR), num(1))
 	})
 }
+
+func TestTheUsersOfATeamLeaveRoomForOtherTeams(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.handle(echo)
+		var got []int
+		for i, team := range []string{"shop", "shop", "bank"} {
+			ctx := rpc.WithTeams(f.as(fmt.Sprint("login", i), modelv1.UserRole_USER_ROLE_TEAM_OPERATOR), []string{team})
+			got = append(got, len(f.openAll(ctx, kind)))
+		}
+		if want := []int{maxNodeStreams / 2, 0, maxNodeStreams / 4}; !slices.Equal(got, want) {
+			t.Errorf("two users of one team and one of another have %v streams, want %v", got, want)
+		}
+	})
+}
