@@ -19,7 +19,7 @@ const (
 	// remains of a longer one.
 	maxQuerySize = 1232
 	// maxConnections and maxConnectionsEach limit the TCP connections of all containers and of
-	// one. At the limit, the server closes a new connection.
+	// one [holder]. At the limit, the server closes a new connection.
 	maxConnections     = 256
 	maxConnectionsEach = 64
 	// idleTimeout limits how long a connection waits for the next query, and how long a client
@@ -86,13 +86,14 @@ func (s *server) serveTCP(closing context.Context) {
 			continue
 		}
 		from := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-		if !limit.acquire(from) {
+		h := s.holderOf(from)
+		if !limit.acquire(h) {
 			s.cfg.Log.WarnContext(closing, "too many DNS connections, closing a new one", slog.Any("client", from))
 			_ = conn.Close()
 			continue
 		}
 		running.Go(func() {
-			defer limit.release(from)
+			defer limit.release(h)
 			s.serveConn(closing, conn, client{from, "tcp"})
 		})
 	}
@@ -161,7 +162,7 @@ func (s *server) respond(ctx context.Context, c client, message []byte) []byte {
 		// An error would let some clients wait and retry.
 		return reply(&q, c, dns.RcodeNameError, nil)
 	}
-	if answer := s.upstream.ask(ctx, c, asker.nameservers, &q, message); answer != nil {
+	if answer := s.upstream.ask(ctx, c, s.holderOf(c.address), asker.nameservers, &q, message); answer != nil {
 		return answer
 	}
 	return reply(&q, c, dns.RcodeServerFailure, nil)

@@ -30,3 +30,18 @@ func TestATeamResolvesNoNameOrAddressOfAnotherTeam(t *testing.T) {
 		}
 	}
 }
+
+func TestTheContainersOfATeamShareOneLimitOfQueries(t *testing.T) {
+	t.Parallel()
+	shop, bank := id.ID{1}, id.ID{2}
+	for second, want := range map[id.ID]string{shop: "SERVFAIL", bank: "NOERROR 192.0.2.1"} {
+		state := testState()
+		state.Teams = map[netip.Addr]id.ID{addresses(webOnly)[0]: shop, addresses(webAndDB)[0]: second}
+		limit := newLimiter(2, 1)
+		s := start(t, nameServers(t, Config{limit: limit, StateFile: writeState(t, state)}, answerWith("192.0.2.1")))
+		limit.acquire(s.holderOf(addresses(webOnly)[0]))
+		if got := text(s.ask(t, webAndDB, "udp", "example.com.", dns.TypeA)); got != want {
+			t.Errorf("team %s asks while team %s is at its limit: %s, want %s", second, shop, got, want)
+		}
+	}
+}

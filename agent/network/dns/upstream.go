@@ -30,7 +30,7 @@ const (
 	// maxServers is how many name servers are used, as in glibc. Later ones are ignored.
 	maxServers = 3
 	// maxForwarded and maxForwardedEach limit the concurrent queries of all containers and of
-	// one to name servers. At the limit, a query fails at once. Each needs up to 40 KB, and a
+	// one [holder] to name servers. At the limit, a query fails at once. Each needs up to 40 KB, and a
 	// thread while it connects over TCP from the namespace of a container. Names of the
 	// networks are not limited.
 	maxForwarded     = 1024
@@ -73,12 +73,12 @@ func newUpstream(c Config) *upstream {
 // ask returns the answer of the first name server that answers q. If the servers only refuse
 // or fail, it returns one of these answers. It returns nil if no server answers. Without
 // servers, it asks those of the host. message is q as received.
-func (u *upstream) ask(ctx context.Context, c client, servers []nameserver, q *dns.Msg, message []byte) []byte {
-	if !u.limit.acquire(c.address) {
+func (u *upstream) ask(ctx context.Context, c client, h holder, servers []nameserver, q *dns.Msg, message []byte) []byte {
+	if !u.limit.acquire(h) {
 		u.log.WarnContext(ctx, "too many concurrent DNS queries, refusing one", slog.Any("client", c.address))
 		return nil
 	}
-	defer u.limit.release(c.address)
+	defer u.limit.release(h)
 	if opt := q.IsEdns0(); opt != nil && opt.UDPSize() > maxAnswerSize {
 		opt.SetUDPSize(maxAnswerSize)
 		var err error
