@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -48,11 +49,11 @@ func (m *Manager) Fill(ctx context.Context, task id.ID, v exec.Volume, source st
 
 // fill copies the content of source into data, unless data has content.
 func fill(ctx context.Context, data *os.Root, source string) error {
-	names, err := entries(data)
+	names, err := firstEntries(data, 3) // two are left without lostAndFound; a volume can have millions
 	if err != nil {
 		return err
 	}
-	if !slices.Contains(names, copiedDir) {
+	if _, err := data.Lstat(copiedDir); err != nil {
 		if len(names) > 1 || len(names) == 1 && names[0] != copyingDir {
 			return nil
 		}
@@ -123,12 +124,18 @@ func moveUp(data *os.Root) error {
 }
 
 // entries returns the names in a directory. It leaves out lostAndFound.
-func entries(dir *os.Root) ([]string, error) {
+func entries(dir *os.Root) ([]string, error) { return firstEntries(dir, -1) }
+
+// firstEntries does the same with at most n names.
+func firstEntries(dir *os.Root, n int) ([]string, error) {
 	d, err := dir.Open(".")
 	if err != nil {
 		return nil, err
 	}
-	names, err := d.Readdirnames(-1)
+	names, err := d.Readdirnames(n)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == lostAndFound })
 	return names, errors.Join(err, d.Close())
 }

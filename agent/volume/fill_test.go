@@ -199,3 +199,20 @@ func TestACopyFollowsNoLinkOutOfTheVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestTheStartOfATaskDoesNotReadAllNamesOfItsVolume(t *testing.T) { // not parallel, because it counts allocations
+	data, err := os.OpenRoot(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer data.Close()
+	const files = 500
+	for i := range files {
+		if err := data.WriteFile(fmt.Sprint("file", i), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := testing.AllocsPerRun(1, func() { err = fill(t.Context(), data, "unused") }); err != nil || n > files/5 {
+		t.Errorf("%v allocations for %d files, %v; want a few", n, files, err)
+	}
+}
