@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/containerip"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // maxHostAddresses limits the result of HostAddresses, because every manager stores it. Of more addresses, it contains the
@@ -77,17 +78,27 @@ func withoutOverlaps(all []netip.Prefix) (out []netip.Prefix) {
 
 // disconnectUnknown deletes the links of containers whose task has left the state. An update deletes them only after
 // their elements, so the container of a team would reach the hosts for a moment.
-func (r *Router) disconnectUnknown(t Target) error {
+func (r *Router) disconnectUnknown(t Target, last *plan.Basis) error {
 	if !r.hadTeams {
 		return nil
 	}
-	for x := range t.Attached {
-		if t.State.Tasks.Has(x) {
-			continue
-		}
+	for _, x := range newlyUnknown(t, last) {
 		if err := r.Disconnect(x); err != nil {
 			return fmt.Errorf("disconnect task %s: %w", x, err)
 		}
 	}
 	return nil
+}
+
+// newlyUnknown returns the attached tasks that are not in the state, without those that the last update has disconnected.
+// last is nil if that update has failed. A container can take minutes to end, and each look at its link opens the router.
+func newlyUnknown(t Target, last *plan.Basis) (tasks []id.ID) {
+	hasDisconnected := last != nil && last.HadTeams
+	for x := range t.Attached {
+		done := hasDisconnected && last.Attached[x] && !last.State.Tasks.Has(x)
+		if !done && !t.State.Tasks.Has(x) {
+			tasks = append(tasks, x)
+		}
+	}
+	return tasks
 }

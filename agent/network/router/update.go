@@ -39,7 +39,7 @@ func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) 
 	last, local := r.last, (&plan.Basis{State: t.State, Attached: t.Attached}).LocalAddresses()
 	r.last, r.key, r.silent = nil, t.Key, t.Silent
 	r.hadTeams = r.hadTeams || len(t.State.Teams) > 0
-	if err := r.disconnectUnknown(t); err != nil {
+	if err := r.disconnectUnknown(t, last); err != nil {
 		return nil, err
 	}
 	if last != nil && time.Since(r.compared) < CheckInterval {
