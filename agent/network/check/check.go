@@ -13,6 +13,7 @@ package check
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -82,7 +83,7 @@ func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[ove
 		if reason := have.withoutIPv6(destination{}); reason != "" && len(i.state.IPv6Subnets()) > 0 {
 			i.faults = append(i.faults, fault{text: reason, ipv6: true})
 		}
-		for _, l := range have.Listeners { // containers get the connections
+		for _, l := range have.Listeners {
 			i.faults = append(i.faults, fault{text: l.String(), outside: true})
 		}
 	}
@@ -111,7 +112,11 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 		return err
 	}
 	i.from, i.to = taskName(i.state, i.task), to
-	if i.destination, i.reason = findDestination(i.state, resolveAlias(i.state, i.task, to)); i.reason == "" {
+	i.destination, i.reason = findDestination(i.state, resolveAlias(i.state, i.task, to))
+	if a, err := netip.ParseAddr(to); err == nil && plan.BypassesTeamSubnet(i.state, i.state.Tasks.Get(i.task), a) {
+		i.destination, i.reason = outsideDestination(i.state, a), ""
+	}
+	if i.reason == "" {
 		i.reason = unreachable(i.state, i.task, attached, i.destination)
 	}
 	return nil

@@ -56,14 +56,19 @@ type Setting struct {
 // new ones there. Both are 0 if it tracks none.
 type Connections struct{ Tracked, Limit int }
 
-// A Listener is a process of the host that gets no connections, because a service publishes its port.
+// A Listener is a process of the host that listens on a published port.
 type Listener struct {
 	Process string // its name and id; empty if they are not known
 	Port    state.NodePort
+	Keeps   bool // the process gets the connections, because the port is that of a team
 }
 
 // String returns the fault in one sentence.
 func (l Listener) String() string {
+	if l.Keeps {
+		return fmt.Sprintf("%s of this host listens on port %d/%s, and gets connections in place of the team that publishes the port: let one of them use another port",
+			cmp.Or(l.Process, "a process"), l.Port.Number, l.Port.Protocol)
+	}
 	return fmt.Sprintf("%s of this host listens on port %d/%s, but containers get the connections, because a service publishes the port: let one of them use another port",
 		cmp.Or(l.Process, "a process"), l.Port.Number, l.Port.Protocol)
 }

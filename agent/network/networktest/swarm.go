@@ -31,7 +31,7 @@ type Swarm struct {
 	PortsOnly map[uint32]bool
 	Keys      map[uint32]sealed.Secret
 	NextKeys  map[uint32]sealed.Secret
-	// Every node receives Teams and AllHosts.
+	// Every other node receives Teams and AllHosts.
 	Teams    []*dispatchv1.NetworkTeam
 	AllHosts []*dispatchv1.NetworkHost
 }
@@ -70,14 +70,14 @@ func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services, Teams: s.Teams, Hosts: s.AllHosts,
 	}
 	if s.PortsOnly[node] {
-		out.Networks, out.Tasks, out.Services = nil, nil, nil
+		out.Networks, out.Tasks, out.Services, out.Teams, out.Hosts = nil, nil, nil, nil, nil
 		for _, t := range s.Tasks {
 			t = proto.CloneOf(t)
 			t.Attachments = nil
 			out.Tasks = append(out.Tasks, t)
 		}
 		for _, svc := range s.Services {
-			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetName(), Ports: svc.GetPorts()})
+			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetName(), Ports: svc.GetPorts(), Team: svc.GetTeam()})
 		}
 	}
 	for n, address := range s.Hosts {

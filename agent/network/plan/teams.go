@@ -13,8 +13,10 @@ import (
 var (
 	//go:embed teams.nft
 	teamRules string
-	// teamIPv6Rules has ip6 before skep, saddr and daddr.
-	teamIPv6Rules = strings.NewReplacer("ipv4_addr", "ipv6_addr", "ip s", "ip6 s", "ip d", "ip6 d").Replace(teamRules)
+	// teamIPv6Rules has ip6 before skep, saddr and daddr, and the IPv6 address of the host.
+	teamIPv6Rules = strings.NewReplacer("ipv4_addr", "ipv6_addr", "ip s", "ip6 s", "ip d", "ip6 d",
+		HostAddress.Addr().String(), hostIPv6.String()).Replace(teamRules)
+	hostIPv6 = containerip.ToIPv6(HostAddress.Addr())
 )
 
 // addTeams adds the rules for teams, and their elements for the tasks and services of s, which can be a part of the state.
@@ -23,9 +25,15 @@ func (b *Basis) addTeams(p *Plans, s *state.State) {
 		p.IPv4.Router.Rules += teamRules
 		p.IPv6.Router.Rules += teamIPv6Rules
 	}
-	if len(s.Teams) == 0 {
-		return
+	if len(s.Teams) > 0 {
+		p.confineTeams(s)
 	}
+	p.yieldPorts(s, b.Underlay.Listeners)
+	p.IPv4.yieldAddresses(s)
+}
+
+// confineTeams adds the elements for the rules in teams.nft.
+func (p Plans) confineTeams(s *state.State) {
 	for _, t := range s.Tasks.All() {
 		if !t.Team.IsZero() {
 			p.addTeamTask(s, t)
@@ -38,6 +46,9 @@ func (b *Basis) addTeams(p *Plans, s *state.State) {
 		for _, svc := range s.Services.All() {
 			for _, port := range svc.Ports {
 				r.Elements[Element{"swarm_ports", port.String()}] = ""
+				if !svc.Team.IsZero() {
+					r.Elements[Element{"team_ports", port.String()}] = ""
+				}
 			}
 		}
 	}
@@ -86,6 +97,7 @@ func (p Plans) addHosts(s *state.State, u Underlay) {
 	if len(s.Teams) == 0 {
 		return
 	}
+	p.IPv6.Router.Elements[Element{"own_host", singleIP(hostIPv6).String()}] = ""
 	for _, local := range u.Local {
 		p.routerFor(local.Addr()).Elements[Element{"own_host", local.String()}] = ""
 	}
@@ -93,6 +105,9 @@ func (p Plans) addHosts(s *state.State, u Underlay) {
 		for _, a := range h.Addresses {
 			r := p.routerFor(a)
 			r.Elements[Element{"hosts", a.String()}] = ""
+			if len(u.Listeners) > 0 {
+				p.hostFor(a).addIfLoaded(Element{"nodes", a.String()})
+			}
 			for _, port := range h.Ports {
 				r.Elements[Element{"host_ports", fmt.Sprintf("%s . %s", a, port.NodePort)}] = ""
 			}
@@ -106,4 +121,12 @@ func (p Plans) routerFor(a netip.Addr) Ruleset {
 		return p.IPv4.Router
 	}
 	return p.IPv6.Router
+}
+
+// hostFor returns the host's table for the family of an address.
+func (p Plans) hostFor(a netip.Addr) Ruleset {
+	if a.Is4() {
+		return p.IPv4.Host
+	}
+	return p.IPv6.Host
 }

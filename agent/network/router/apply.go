@@ -84,7 +84,7 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 		return nil, err
 	}
 	results, err := r.connect(ctx, host, router, want, have)
-	if err != nil {
+	if err := errors.Join(err, host.deleteLoopbackFlows(u.Listeners)); err != nil {
 		return results, err
 	}
 	r.ipv6Err = r.connectIPv6(host, router, want.Containers, ipv6)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/diff"
+	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/internal/containerip"
 )
 
@@ -45,6 +46,9 @@ func (k *kernel) deleteOutdatedFlows(ready, gone map[netip.Addr]none) error {
 		_, serverGone := gone[server]
 		_, serverReady := ready[server]
 		balanced := server != ipv4Of(f.Forward.DstIP)
+		if !balanced && f.Mark == 0 && ipv4Of(f.Reverse.DstIP) == plan.RouterAddress.Addr() {
+			serverGone = false // a container of this node uses a machine outside, whose address a task of a team had too
+		}
 		return isUDP(f) && (clientGone || serverGone || balanced && !serverReady) || isOpenTCP(f) && serverGone
 	})
 }

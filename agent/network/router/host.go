@@ -70,6 +70,9 @@ func (k *kernel) findUnderlay(s *state.State, address netip.Addr) (u plan.Underl
 	if s.MTU != 0 {
 		u.MTU = min(u.MTU, s.MTU)
 	}
+	if u.Listeners, err = k.teamPortListeners(s); err != nil {
+		return u, err
+	}
 	u.Local, err = k.localPrefixes(s)
 	return u, err
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -36,28 +37,75 @@ type socket struct {
 
 // listSockets returns the sockets with a protocol in the thread's namespace.
 func listSockets(protocol string) (all []socket, err error) {
-	listens := "0A" // TCP_LISTEN of linux/net/tcp_states.h
-	if protocol == "udp" {
-		listens = "07" // TCP_CLOSE: the socket is not connected
-	}
 	for _, family := range []string{"", "6"} {
-		text, err := os.ReadFile("/proc/thread-self/net/" + protocol + family)
+		some, err := readSockets("/proc/thread-self/net/"+protocol+family, protocol)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 can be off
 			return nil, fmt.Errorf("list %s ports: %w", strings.ToUpper(protocol), err)
 		}
-		for line := range strings.Lines(string(text)) {
-			f := strings.Fields(line)
-			if len(f) < 10 || f[3] != listens {
-				continue
-			}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// listeningStates contains TCP_LISTEN and TCP_CLOSE of linux/net/tcp_states.h. A UDP socket in that state is not connected.
+var listeningStates = map[string]string{"tcp": "0A", "udp": "07"}
+
+// readSockets reads a table of /proc/net. For TCP it stops at the first connection, because the kernel lists the listeners first.
+func readSockets(path, protocol string) (all []socket, err error) {
+	table, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer table.Close()
+	lines := bufio.NewScanner(table)
+	for lines.Scan(); lines.Scan(); { // without the heading
+		switch f := strings.Fields(lines.Text()); {
+		case len(f) < 10:
+		case f[3] == listeningStates[protocol]:
 			address, port, _ := strings.Cut(f[1], ":")
 			if n, err := strconv.ParseUint(port, 16, 16); err == nil {
 				all = append(all, socket{state.NodePort{Protocol: protocol, Number: uint16(n)}, socketAddress(address), f[9]})
 			}
+		case protocol == "tcp":
+			return all, nil
 		}
 	}
-	return all, nil
+	return all, lines.Err()
 }
+
+// teamPortListeners returns the value of [plan.Underlay.Listeners].
+func (k *kernel) teamPortListeners(s *state.State) (found map[state.NodePort]plan.Reach, err error) {
+	ports, protocols := s.TeamPorts(), map[string]none{}
+	for p := range ports {
+		protocols[p.Protocol] = none{}
+	}
+	for protocol := range protocols {
+		var all []socket
+		if err := k.Do(func() (err error) { all, err = listSockets(protocol); return err }); err != nil {
+			return nil, err
+		}
+		for _, l := range all {
+			if _, ofTeam := ports[l.NodePort]; !ofTeam || l.isNameserver() {
+				continue
+			}
+			if found == nil {
+				found = map[state.NodePort]plan.Reach{}
+			}
+			found[l.NodePort] = max(found[l.NodePort], l.reach())
+		}
+	}
+	return found, nil
+}
+
+func (s socket) reach() plan.Reach {
+	if s.address.IsLoopback() {
+		return plan.LoopbackAddresses
+	}
+	return plan.AllAddresses
+}
+
+// isNameserver reports whether the socket is one whose packets no published port gets.
+func (s socket) isNameserver() bool { return s.Number == nameserverPort && s.address.IsLoopback() }
 
 // socketAddress converts an address in /proc/net: hexadecimal numbers of 32 bits, which the kernel reads from
 // the address in the byte order of the processor.
@@ -72,11 +120,10 @@ func socketAddress(text string) netip.Addr {
 	return addrOf(b)
 }
 
-// losesTo reports whether the host's rules send the connections of the socket to containers instead. want contains
-// the planned rules.
-func (s socket) losesTo(want plan.Ruleset) bool {
+// competesWith reports whether a service publishes the port of the socket. want contains the planned rules of the host.
+func (s socket) competesWith(want plan.Ruleset) bool {
 	_, published := want.Elements[plan.Element{Set: "ports", Key: s.String()}]
-	return published && (s.Number != nameserverPort || !s.address.IsLoopback())
+	return published && !s.isNameserver()
 }
 
 // observeSockets finds the sockets of the host's processes with the port of the tunnel or with a published one. want
@@ -89,7 +136,7 @@ func observeSockets(o *check.Observation, tunnelPort uint16, want plan.Ruleset) 
 			return err
 		}
 		for _, s := range all {
-			if s.losesTo(want) {
+			if s.competesWith(want) {
 				published[s.inode] = s.NodePort
 			}
 			if s.NodePort == (state.NodePort{Protocol: "udp", Number: tunnelPort}) {
@@ -98,12 +145,12 @@ func observeSockets(o *check.Observation, tunnelPort uint16, want plan.Ruleset) 
 		}
 	}
 	if len(published) > 0 {
-		o.Listeners = listenersOf(published, processesWith(published))
+		o.Listeners = listenersOf(published, processesWith(published), want)
 	}
 	return nil
 }
 
-// LogListeners logs each process of the host that has lost its port to containers, once. It looks for them at most every
+// LogListeners logs each process of the host that listens on a published port, once. It looks for them at most every
 // 30 s.
 func (r *Router) LogListeners(ctx context.Context) {
 	if tables := r.hostFirewall.Content(); len(tables) > 0 {
@@ -111,7 +158,7 @@ func (r *Router) LogListeners(ctx context.Context) {
 	}
 }
 
-// logListeners logs each process of the host that gets no connections because of the host's rules, once. It does
+// logListeners logs each process of the host that listens on a port in the host's rules, once. It does
 // nothing if the last call was less than CheckInterval ago.
 func (r *Router) logListeners(ctx context.Context, rules plan.Ruleset, now time.Time) {
 	if now.Sub(r.listenersLogged) < CheckInterval {
@@ -127,16 +174,24 @@ func (r *Router) logListeners(ctx context.Context, rules plan.Ruleset, now time.
 	r.listeners = map[check.Listener]none{}
 	for _, l := range found.Listeners {
 		if _, is := logged[l]; !is {
-			r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "clients do not reach a process of this host", slog.String("reason", l.String()))
+			r.logListener(ctx, l)
 		}
 		r.listeners[l] = none{}
 	}
 }
 
-// listenersOf returns each process that listens on a published port. The keys of both arguments are the inodes of sockets.
-func listenersOf(ports map[string]state.NodePort, processes map[string]string) (all []check.Listener) {
+func (r *Router) logListener(ctx context.Context, l check.Listener) {
+	if l.Keeps {
+		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "clients do not reach a service on this host", slog.String("reason", l.String()))
+		return
+	}
+	r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "clients do not reach a process of this host", slog.String("reason", l.String()))
+}
+
+// listenersOf returns each process that listens on a published port. The keys of both maps are the inodes of sockets.
+func listenersOf(ports map[string]state.NodePort, processes map[string]string, want plan.Ruleset) (all []check.Listener) {
 	for inode, p := range ports {
-		all = append(all, check.Listener{Process: processes[inode], Port: p})
+		all = append(all, check.Listener{Process: processes[inode], Port: p, Keeps: want.Keeps(p)})
 	}
 	slices.SortFunc(all, func(a, b check.Listener) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.Compact(all) // a process can have a socket for each address

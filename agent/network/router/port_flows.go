@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/network/diff"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/agent/network/state"
 )
 
 // deletePortFlows deletes the UDP flows that the changes of the published ports since the last call have outdated.
@@ -30,6 +31,23 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 		r.udpPorts = ports
 	}
 	return err
+}
+
+// deleteLoopbackFlows deletes the UDP flows that lead from a loopback address to the router although a process keeps the port there.
+func (k *kernel) deleteLoopbackFlows(listeners map[state.NodePort]plan.Reach) error {
+	ports := map[uint16]bool{}
+	for p, reach := range listeners {
+		if p.Protocol == "udp" && reach == plan.LoopbackAddresses {
+			ports[p.Number] = true
+		}
+	}
+	if len(ports) == 0 {
+		return nil
+	}
+	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
+		kept := isUDP(f) && ports[f.Forward.DstPort] && f.Forward.DstIP.IsLoopback()
+		return kept && ipv4Of(f.Reverse.SrcIP) == plan.RouterAddress.Addr()
+	})
 }
 
 func haveSameNumbers(a, b plan.UDPPorts) bool {

@@ -68,7 +68,7 @@ func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) 
 func (r *Router) Invalidate() { r.last = nil }
 
 // Differs reports whether another program has changed the host's rules, settings or addresses or the router's rules since
-// the last update. It also returns true if it cannot read them.
+// the last update, or has begun or ceased to listen on the port of a team. It also returns true if it cannot read them.
 func (r *Router) Differs() bool {
 	changed, err := r.hostDiffers()
 	return changed || err != nil || r.rulesHaveChanged()
@@ -93,7 +93,8 @@ func (r *Router) updateServices(ctx context.Context, last *plan.Basis, s *state.
 	}
 	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6, HadTeams: r.hadTeams}
 	next.Underlay.Silent = r.silent
-	if len(waiting) > 0 || !maps.Equal(attached, last.Attached) { // the MTU of a new container's link never changes
+	// The MTU of a new container's link never changes, and a process of the host can listen on a new port.
+	if len(waiting) > 0 || !maps.Equal(attached, last.Attached) || !maps.Equal(s.TeamPorts(), last.State.TeamPorts()) {
 		if err := r.observeClients(next); err != nil {
 			return nil, err
 		}

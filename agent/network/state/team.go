@@ -88,3 +88,26 @@ func mergePortRanges(in []*dispatchv1.PortRange) (out []PortRange, err error) {
 	}
 	return out, nil
 }
+
+// TeamPorts returns the ports that teams publish on this node. The value is true for a port of every node, and false for one in mode host.
+func (s *State) TeamPorts() map[NodePort]bool {
+	ports := map[NodePort]bool{}
+	for _, r := range s.Services {
+		if !r.Value.Team.IsZero() {
+			for _, p := range r.Value.Ports {
+				ports[p.NodePort] = true
+			}
+		}
+	}
+	if len(s.Teams) == 0 {
+		return ports
+	}
+	for _, t := range s.Grouped() {
+		if t.Node == s.Self && !t.Team.IsZero() {
+			for _, p := range t.HostPorts {
+				ports[p.NodePort] = false
+			}
+		}
+	}
+	return ports
+}
