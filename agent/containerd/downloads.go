@@ -103,7 +103,7 @@ type layer struct {
 func (d *download) follow(next images.Handler) images.Handler {
 	return images.HandlerFunc(func(ctx context.Context, desc imagespec.Descriptor) ([]imagespec.Descriptor, error) {
 		if !images.IsLayerType(desc.MediaType) {
-			return next.Handle(ctx, desc)
+			return fetchMetadata(ctx, next, desc)
 		}
 		name := remotes.MakeRefKey(ctx, desc)
 		d.set(name, layer{size: desc.Size})
