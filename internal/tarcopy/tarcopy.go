@@ -3,7 +3,8 @@
 //
 // One side calls [Tree.Archive] and the other one [Tree.Extract]. Either can be a host or the root
 // directory of a container, whose processes may change files at the same time and may be hostile.
-// A Tree needs Linux; a client on another system uses [Portable] for its own files.
+// A Tree needs Linux; a client on another system uses [Portable] for its own files. A [Child] copies
+// within the limits of a container.
 //
 // Invariants: a path in a container never leads outside of the container, whatever its links
 // contain. An archive is written only below the destination. Devices, pipes and sockets are never
@@ -38,6 +39,13 @@ func At(place string, err error) error {
 type archiveError struct{ error }
 
 func (e *archiveError) Unwrap() error { return e.error }
+
+// A Copier is one side of a copy, with the methods of [Tree].
+type Copier interface {
+	Archive(to io.Writer, name string, follow bool, begin func(Source) error) error
+	Extract(from io.Reader, to string, source *Source, owner bool) error
+	Close() error
+}
 
 // A Source describes what is copied.
 type Source struct {

@@ -87,7 +87,7 @@ func transfer(t *testing.T, from, source, to, target string, follow bool) error 
 	return openRoot(t, to).Extract(&archive, target, &what, false)
 }
 
-// A transferFunc is transfer or transferPortably.
+// A transferFunc is transfer, transferPortably or transferInChildren.
 type transferFunc func(t *testing.T, from, source, to, target string, follow bool) error
 
 func transferPortably(_ *testing.T, from, source, to, target string, follow bool) error {
@@ -105,14 +105,15 @@ func transferPortably(_ *testing.T, from, source, to, target string, follow bool
 	return nil
 }
 
-// bothWays runs a test with a Tree and with Portable.
-func bothWays(t *testing.T, test func(*testing.T, transferFunc)) {
+// eachWay runs a test with a Tree, with Portable and with a Child.
+func eachWay(t *testing.T, test func(*testing.T, transferFunc)) {
 	t.Parallel()
 	t.Run("tree", func(t *testing.T) { test(t, transfer) })
 	t.Run("portable", func(t *testing.T) { test(t, transferPortably) })
+	t.Run("child", func(t *testing.T) { test(t, transferInChildren) })
 }
 
-func TestCopyFollowsTheRulesOfDocker(t *testing.T) { bothWays(t, testRules) }
+func TestCopyFollowsTheRulesOfDocker(t *testing.T) { eachWay(t, testRules) }
 
 func testRules(t *testing.T, transfer transferFunc) {
 	source := map[string]string{"conf/a": "1", "conf/sub/b": "2", "conf/empty/": "", "file": "3", "link": "-> file", "dirlink": "-> conf"}
@@ -233,7 +234,7 @@ func testHostileArchives(t *testing.T, extract func(io.Reader, string, *Source, 
 }
 
 // TestASecondCopyDoesNotFollowLinksOfTheFirst copies a link, and then a directory with its name.
-func TestASecondCopyDoesNotFollowLinksOfTheFirst(t *testing.T) { bothWays(t, testSecondCopy) }
+func TestASecondCopyDoesNotFollowLinksOfTheFirst(t *testing.T) { eachWay(t, testSecondCopy) }
 
 func testSecondCopy(t *testing.T, transfer transferFunc) {
 	first, second := makeTree(t, map[string]string{"data/l": "-> ../.ssh"}), makeTree(t, map[string]string{"data/l/authorized_keys": "evil"})
@@ -267,7 +268,7 @@ func TestAnotherArchiveIsRefused(t *testing.T) {
 	}
 }
 
-func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) { bothWays(t, testAttributes) }
+func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) { eachWay(t, testAttributes) }
 
 func testAttributes(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"dir/program": "x", "dir/sub/y": "y"}), t.TempDir()
@@ -310,7 +311,7 @@ func TestAFileOfTheKernelIsNotCopied(t *testing.T) {
 	}
 }
 
-func TestAFileKeepsItsOtherNames(t *testing.T) { bothWays(t, testOtherNames) }
+func TestAFileKeepsItsOtherNames(t *testing.T) { eachWay(t, testOtherNames) }
 
 func testOtherNames(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"a": "new"}), makeTree(t, map[string]string{"a": "a longer old text"})
