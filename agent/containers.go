@@ -18,6 +18,15 @@ func (a *Agent) IsStarting(task id.ID) bool {
 	return w != nil && w.IsStarting(task)
 }
 
+// TeamOf returns the name of a task's team, which is empty for none, and whether the task is assigned to this node.
+func (a *Agent) TeamOf(task id.ID) (team string, assigned bool) {
+	w, _ := a.components()
+	if w == nil {
+		return "", false
+	}
+	return w.TeamName(task)
+}
+
 // Containers returns the containers of this node and their networks, or [ErrNotRunning]. It needs no manager.
 func (a *Agent) Containers() ([]worker.Container, []*dispatchv1.Network, error) {
 	w, _ := a.components()

@@ -51,6 +51,7 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(mem.saveBackup),
 		dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:     accessHandler(server.LoadImage),
 		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    mem.readReport,
+		dispatchv1.StreamKind_STREAM_KIND_MEASURE_DISK:   streams.Answer(server.MeasureDisk),
 
 		dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES: streams.Answer(mem.identities.List),
 	}
@@ -61,6 +62,8 @@ func (mem *member) access() *access.Server {
 	return &access.Server{
 		Runtime: mem.runtime, Cluster: mem.identity.Cluster, Node: mem.identity.Node,
 		Retries: func() map[id.ID]string { return mem.agent.Retries() }, IsStarting: func(task id.ID) bool { return mem.agent.IsStarting(task) },
+		TeamOf:  func(task id.ID) (string, bool) { return mem.agent.TeamOf(task) },
+		Volumes: mem.node.volumes.DiskObjects, LogDir: mem.node.logDir(),
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package access lets users look into the containers of this node: it runs programs in them, lists their
-// processes and what they use, and copies files. It also reports the progress of pulls, and loads images.
+// processes and what they use, and copies files. It also reports the progress of pulls and what fills the disk, and loads images.
 //
 // The managers authorise the users, find the node of a task and open the streams, see package
 // manager/streams. Package agent/containerd starts the processes.
@@ -37,6 +37,11 @@ type Server struct {
 	Retries func() map[id.ID]string
 	// IsStarting reports whether the agent is starting the container of a task. If nil, requests do not wait for that.
 	IsStarting func(task id.ID) bool
+	// TeamOf returns the name of a task's team, which is empty for none, and whether the task is assigned to this node. Copies need it.
+	TeamOf func(task id.ID) (team string, assigned bool)
+	// Volumes returns the volumes of the node, and LogDir contains the output of its containers. MeasureDisk needs them.
+	Volumes func(ctx context.Context) ([]exec.DiskObject, error)
+	LogDir  string
 }
 
 // Clients list a container from the moment at which its task is starting. A request for it then asks every startPause

@@ -20,11 +20,11 @@ import (
 
 // rootRuntime is a runtime whose containers have a root directory on this host.
 type rootRuntime interface {
-	// OpenRoot returns the root directory of a running container.
-	OpenRoot(ctx context.Context, task id.ID) (*tarcopy.Tree, error)
+	// OpenCopy returns the files of a running container. team is the name of its team, or empty.
+	OpenCopy(ctx context.Context, task id.ID, team string) (tarcopy.Copier, error)
 }
 
-func (s *Server) openRoot(ctx context.Context, ref string) (*tarcopy.Tree, error) {
+func (s *Server) openRoot(ctx context.Context, ref string) (tarcopy.Copier, error) {
 	rt, ok := s.Runtime.(rootRuntime)
 	if !ok {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "the runtime of this node has no files")
@@ -33,7 +33,11 @@ func (s *Server) openRoot(ctx context.Context, ref string) (*tarcopy.Tree, error
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q: want an id", ref)
 	}
-	root, err := onceStarted(ctx, s, task, func() (*tarcopy.Tree, error) { return rt.OpenRoot(ctx, task) })
+	team, assigned := s.TeamOf(task)
+	if !assigned { // its container can still run, and can be that of a team
+		return nil, errNotRunning
+	}
+	root, err := onceStarted(ctx, s, task, func() (tarcopy.Copier, error) { return rt.OpenCopy(ctx, task, team) })
 	if errors.Is(err, exec.ErrGone) {
 		return nil, errNotRunning
 	}

@@ -358,6 +358,11 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 // startProcess labels the container as started and then starts its process. If the agent dies
 // between the two steps, the next agent finds a created process and starts it.
 func (c *controller) startProcess(ctx context.Context, found client.Container, task client.Task) error {
+	if c.spec.HasTeam() {
+		if err := c.limitTeams(); err != nil {
+			return errors.Join(err, c.deleteProcess(ctx, found, client.WithProcessKill)) // its shim and its secrets take memory
+		}
+	}
 	if err := c.setGuardedProcess(ctx, found, task); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/teamspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -98,6 +99,9 @@ func (c *controller) Health(ctx context.Context) (exec.Health, error) {
 		h.Check = &modelv1.HealthCheck{}
 		if err := proto.Unmarshal(stored.GetValue(), h.Check); err != nil {
 			return exec.Health{}, fmt.Errorf("health check of container %s: %w", c.ContainerID(), err)
+		}
+		if c.spec.HasTeam() {
+			teamspec.LimitHealthCheck(h.Check)
 		}
 	}
 	return h, nil

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -22,11 +23,7 @@ import (
 // Processes returns the processes in the container of a task, sorted by process id. It returns
 // [exec.ErrGone] without a running process. It does not ask containerd.
 func (r *Runtime) Processes(task id.ID) ([]exec.ProcessInfo, error) {
-	root := cgroupRoot
-	if !unified(root) {
-		root = filepath.Join(root, "pids")
-	}
-	pids, err := pidsBelow(filepath.Join(root, r.cgroup(task)))
+	pids, err := pidsBelow(cgroupDir(cgroupRoot, "pids", r.cgroup(task)))
 	if err != nil {
 		return nil, fmt.Errorf("list the processes of container %s: %w", task, err)
 	}
@@ -105,11 +102,24 @@ func processInfo(dir string, boot time.Time) (p exec.ProcessInfo, err error) {
 	if _, err := fmt.Sscan(string(after), &p.UID); err != nil {
 		return p, fmt.Errorf("%s/status: user: %w", dir, err)
 	}
-	args, err := os.ReadFile(filepath.Join(dir, "cmdline"))
+	args, err := commandLine(dir)
 	if p.Command = strings.TrimSpace(strings.ReplaceAll(string(args), "\x00", " ")); p.Command == "" {
 		p.Command = "[" + s.name + "]"
 	}
 	return p, err
+}
+
+// maxCommandLine limits the bytes that are read of a command line: a little more than users see, so that they get the mark of a
+// cut. Thousands of processes can share one of several megabytes.
+const maxCommandLine = 4<<10 + 64
+
+func commandLine(dir string) ([]byte, error) {
+	f, err := os.Open(filepath.Join(dir, "cmdline"))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, maxCommandLine))
 }
 
 // processStatus is a part of /proc/PID/stat.

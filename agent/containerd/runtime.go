@@ -156,6 +156,7 @@ type Runtime struct {
 	pulls      pullGroup
 	downloads  downloads
 	helpers    chan struct{} // has an element for each running credential helper
+	copies     sync.Map      // by the name of a team: a channel with an element for each running copy
 	launches   fairSlots
 	limits     rateLimits
 	platforms  knownPlatforms
@@ -217,7 +218,7 @@ func (r *Runtime) Close() error {
 }
 
 // Run ends the programs that users ran through a former daemon, and frees the files of its loads. It enforces the size limit of the
-// tasks' logs and the usage limit of the image disk until ctx ends.
+// tasks' logs, the limits of all teams and the usage limit of the image disk until ctx ends.
 func (r *Runtime) Run(ctx context.Context) error {
 	var cleanup sync.WaitGroup
 	defer cleanup.Wait()
@@ -232,6 +233,9 @@ func (r *Runtime) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			if err := r.limitTeams(); err != nil { // the start of a task reports it
+				r.cfg.Log.DebugContext(ctx, "adapting the limits of teams failed, will retry", slog.Any("err", err))
+			}
 			if err := r.truncateLogs(); err != nil {
 				r.cfg.Log.WarnContext(ctx, "truncating task logs failed, will retry", slog.Any("err", err))
 			}

@@ -53,7 +53,7 @@ func (c *controller) mountFiles(ctx context.Context) error {
 		return err
 	}
 	dir := c.filesDir(c.ContainerID())
-	err = errors.Join(c.unmountFiles(c.ContainerID()), os.MkdirAll(dir, 0o700), mountTmpfs(dir, size, len(refs)))
+	err = errors.Join(c.unmountFiles(c.ContainerID()), os.MkdirAll(dir, 0o700), c.recordFilesSize(size), mountTmpfs(dir, size, len(refs)))
 	if err != nil {
 		return fmt.Errorf("create a tmpfs for secrets and configs: %w", err)
 	}

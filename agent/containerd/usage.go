@@ -80,6 +80,8 @@ type cgroupPath func(controller, file string) string
 type cgroupFiles struct {
 	dirs                          map[string]string // by controller; without an entry all are in one directory
 	memory, memoryLimit, inactive string
+	weight                        string // of a cgroup for CPU time, beside the others of its parent
+	defaultWeight, maxWeight      uint64
 	cpu                           func(cgroupPath) time.Duration
 	blocks                        func(cgroupPath) (read, written uint64)
 }
@@ -87,6 +89,7 @@ type cgroupFiles struct {
 var cgroupV1 = cgroupFiles{
 	dirs:   map[string]string{"cpuacct": "cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio"},
 	memory: "memory.usage_in_bytes", memoryLimit: "memory.limit_in_bytes", inactive: "total_inactive_file",
+	weight: "cpu.shares", defaultWeight: 1024, maxWeight: 1 << 18,
 	cpu: func(at cgroupPath) time.Duration { return time.Duration(number(at("cpuacct", "cpuacct.usage"))) },
 	blocks: func(at cgroupPath) (read, written uint64) {
 		text, err := os.ReadFile(at("blkio", "blkio.throttle.io_service_bytes_recursive"))
@@ -99,6 +102,7 @@ var cgroupV1 = cgroupFiles{
 
 var cgroupV2 = cgroupFiles{
 	memory: "memory.current", memoryLimit: "memory.max", inactive: "inactive_file",
+	weight: "cpu.weight", defaultWeight: 100, maxWeight: 10_000,
 	cpu: func(at cgroupPath) time.Duration {
 		used, _ := counter(at("cpu", "cpu.stat"), "usage_usec")
 		return time.Duration(used) * time.Microsecond

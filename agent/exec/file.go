@@ -36,7 +36,7 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 			return nil, 0, err
 		}
 		contents, size = append(contents, sealed.NewSecret(data)), size+len(data)
-		if size > teamspec.MaxTaskFileBytes && s.Team != nil && s.Team() != nil {
+		if size > teamspec.MaxTaskFileBytes && s.HasTeam() {
 			return nil, 0, taskstate.Reject(fmt.Errorf("secret or config %s: a task of a team has at most %d MiB of secrets and configs", r.GetName(), teamspec.MaxTaskFileBytes>>20))
 		}
 	}

@@ -58,6 +58,9 @@ func (s Spec) Placeholders() placeholder.Task {
 	}
 }
 
+// HasTeam reports whether the task belongs to a team now.
+func (s Spec) HasTeam() bool { return s.Team != nil && s.Team() != nil }
+
 // Name returns the task's name in logs and lists.
 func (s Spec) Name() string { return s.Placeholders().Name() }
 

@@ -89,3 +89,20 @@ func removeLog(dir string, task id.ID) error {
 	}
 	return errors.Join(errs...)
 }
+
+// FileSizes returns the size of each log file in a directory, in bytes, by task.
+func FileSizes(dir string) (map[id.ID][]int64, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the logs: %w", err)
+	}
+	sizes := map[id.ID][]int64{}
+	for _, e := range entries {
+		name := e.Name()[:max(0, strings.LastIndex(e.Name(), ".log"))]
+		task, invalid := id.Parse(strings.TrimPrefix(filepath.Ext(name), "."))
+		if info, gone := e.Info(); invalid == nil && gone == nil {
+			sizes[task] = append(sizes[task], info.Size())
+		}
+	}
+	return sizes, nil
+}

@@ -13,7 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/keylock"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // sizes measures volumes. Callers that wait for the same volume share one measurement.
@@ -68,21 +70,45 @@ const (
 // diskUsage returns the space that the files below dir take, in bytes. It counts a file with several links once, if all of
 // them are below dir.
 func diskUsage(ctx context.Context, dir string) (int64, error) {
+	size, err := measureDir(ctx, dir)
+	return int64(size.Bytes), err //nolint:gosec // the size of a disk
+}
+
+// measureDir also counts the files. With an error, it returns what it has counted until then.
+func measureDir(ctx context.Context, dir string) (size exec.DiskSize, err error) {
 	root, err := os.Open(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, nil
+		return size, nil
 	}
 	if err != nil {
-		return 0, err
+		return size, err
 	}
 	defer root.Close()
 	var st unix.Stat_t
 	if err := unix.Fstat(int(root.Fd()), &st); err != nil { //nolint:gosec // a file descriptor
-		return 0, &fs.PathError{Op: "stat", Path: dir, Err: err}
+		return size, &fs.PathError{Op: "stat", Path: dir, Err: err}
 	}
 	u := usage{ctx: ctx, bytes: float64(st.Blocks * blockSize)}
 	err = u.add(root, 1)
-	return int64(math.Round(u.bytes)), err
+	return exec.DiskSize{Bytes: uint64(math.Round(u.bytes)), Files: u.files}, err
+}
+
+// DiskObjects returns the volumes whose data is in the directory of the volumes. It leaves out those with a damaged record.
+func (m *Manager) DiskObjects(ctx context.Context) (all []exec.DiskObject, err error) {
+	names, err := m.names()
+	for _, name := range names {
+		v, err := m.describe(ctx, name, false)
+		if err != nil || v.GetOptions()["device"] != "" { // a file server can hang
+			continue
+		}
+		about := &dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_VOLUME, Volume: name}
+		if tasks := v.GetTasks(); len(tasks) > 0 {
+			about.Task = tasks[0]
+		}
+		measure := func(ctx context.Context) (exec.DiskSize, error) { return measureDir(ctx, v.GetPath()) }
+		all = append(all, exec.DiskObject{About: about, Dir: v.GetPath(), Measure: measure})
+	}
+	return all, err
 }
 
 // blockSize is the unit of Stat_t.Blocks on every file system.
@@ -92,6 +118,7 @@ const blockSize = 512
 type usage struct {
 	ctx   context.Context //nolint:containedctx // that of the measurement
 	bytes float64
+	files uint64
 }
 
 // add adds the files in a directory. Containers can delete files and directories at any time.
@@ -122,6 +149,7 @@ func (u *usage) addFile(dir *os.File, name string, depth int) error {
 	if err != nil {
 		return &fs.PathError{Op: "stat", Path: name, Err: err}
 	}
+	u.files++
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		u.bytes += float64(st.Blocks*blockSize) / float64(max(1, st.Nlink))
 		return nil

@@ -109,6 +109,16 @@ func (w *Worker) IsStarting(t id.ID) bool {
 	return status.GetState() == taskstate.Starting
 }
 
+// TeamName returns the name of a task's team, which is empty for none, and whether the task is assigned.
+func (w *Worker) TeamName(t id.ID) (string, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if a := w.tasks[t]; a != nil {
+		return a.assignment.GetTeam().GetName(), true
+	}
+	return "", false
+}
+
 // status returns a task's known status, and whether the task is assigned.
 func (w *Worker) status(t id.ID) (*modelv1.TaskStatus, bool) {
 	w.mu.Lock()

@@ -42,6 +42,14 @@ func TestNodesSeparateTheContainersOfTeams(t *testing.T) {
 	s.Must("m1", "ctl team update --allow node-port=9100 shop")
 	s.connects(shop, nil, "10.98.0.2:9100")
 
+	// A process of a manager keeps its port, and a copy counts for the memory of its task.
+	s.Must("m1", "echo of-the-host >/tmp/index.html && busybox httpd -p 127.0.0.1:30080 -h /tmp")
+	s.Until("m1", "busybox wget -qO- http://127.0.0.1:30080/", "of-the-host")
+	s.Must("m1", create+"shop_tmp --limit-memory 16M --mount type=tmpfs,target=/scratch --constraint node.hostname==w1 alpine sleep 1d")
+	s.converges(4)
+	s.Must("m1", "ctl cp /tmp/index.html shop_tmp.1:/scratch/ && ctl cp shop_tmp.1:/scratch/index.html /tmp/back && cat /tmp/back", "of-the-host")
+	s.MustExit("m1", "truncate -s 32M /tmp/large && ctl cp /tmp/large shop_tmp.1:/scratch/", 1, "memory limit of the task")
+
 	// The node has a volume of the team that the managers have not checked.
 	s.Must("m1", "ctl volume create --node w1 --opt type=none --opt o=bind --opt device=/tmp old")
 	s.Must("w1", "cd /var/lib/skep/volumes && mv old shop_old")
