@@ -26,6 +26,7 @@ import (
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -84,6 +85,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
 			s.askNodes(ctx, e, nil, nil, []id.ID{idOf(n.GetId())})
+			s.askDisk(ctx, e, n)
 		}
 		e.node(n, manager)
 	}
@@ -181,6 +183,7 @@ type explainer struct {
 	found   []finding
 
 	certificates nodes.Certificates
+	disk         *dispatchv1.MeasureDiskResponse // of the explained node; nil: not known
 	// names counts the nodes with a name. It is created on first use.
 	names map[string]int
 }

@@ -169,15 +169,15 @@ func (e *explainer) conditions(n *modelv1.Node) {
 	name := display.NodeName(n)
 	for _, c := range n.GetStatus().GetConditions() {
 		text, _ := schedule.ConditionText(c.GetType())
-		command := daemonLog
-		if c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE {
-			command = "ctl image prune"
+		command, more := daemonLog, []string{onMachine}
+		if isDiskPressure(c) {
+			command, more = e.fullDisk(idOf(n.GetId()))
 		}
 		since := ""
 		if c.GetSince() != 0 {
 			since = "since " + formatTime(c.GetSince())
 		}
-		e.add(rankFailing, fmt.Sprintf("%s: it gets no new tasks, because it %s", name, text), command, c.GetMessage(), since, onMachine)
+		e.add(rankFailing, fmt.Sprintf("%s: it gets no new tasks, because it %s", name, text), command, append([]string{c.GetMessage(), since}, more...)...)
 	}
 }
 

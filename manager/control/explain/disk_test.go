@@ -1,0 +1,47 @@
+package explain_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestExplainNamesWhatFillsADisk(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.Task(50, w.Create(web()), 1, 1, taskstate.Running)
+	full := []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE}}
+	w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, Conditions: full})
+	const volume = dispatchv1.DiskObject_KIND_VOLUME
+	for _, tt := range []struct {
+		largest       *dispatchv1.DiskObject
+		line, command string
+	}{
+		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_CONTAINER, Task: num(50).Bytes(), Files: 3}, "the container of web.1: 9GiB in 3 files", "ctl service ps web"},
+		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_LOGS, Task: num(51).Bytes()}, "the logs of a removed task: 9GiB", "ctl image prune"},
+		{&dispatchv1.DiskObject{Kind: volume, Volume: "data", Task: num(50).Bytes(), Partial: true}, "volume data of web.1: at least 9GiB", "ctl volume inspect dev01/data"},
+		{&dispatchv1.DiskObject{Kind: volume, Volume: "x; true"}, "volume x; true: 9GiB", "ctl image prune"},
+		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_IMAGES}, "all images: 9GiB", "ctl image prune"},
+	} {
+		tt.largest.Bytes = 9 << 30
+		w.SetCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, response proto.Message) error {
+			if disk, is := response.(*dispatchv1.MeasureDiskResponse); is {
+				disk.Largest, disk.Used = []*dispatchv1.DiskObject{tt.largest}, 10<<30
+			}
+			return nil
+		})
+		got := w.FormatAnswer("dev01")
+		for _, want := range []string{"  " + tt.line + "\n  everything else, also of other programs: 1GiB\n", "next: " + tt.command} {
+			if !strings.Contains(got, want) {
+				t.Errorf("got %q, want %q in it", got, want)
+			}
+		}
+	}
+}
