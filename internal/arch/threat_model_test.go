@@ -50,8 +50,16 @@ func parseClaims(text string, isDir func(string) bool) []claim {
 
 // TestThreatModelTestsExist checks that every test on securityTestsPage exists in the named
 // package.
-func TestThreatModelTestsExist(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, securityTestsPage))
+func TestThreatModelTestsExist(t *testing.T) { checkNamedTests(t, securityTestsPage, 50) }
+
+func TestTheTestsOfTheWorkForTeamsExist(t *testing.T) {
+	checkNamedTests(t, "docs/dev/work-for-teams.md", 20)
+}
+
+// checkNamedTests checks that a page names at least some tests, and that each exists in its package.
+func checkNamedTests(t *testing.T, page string, least int) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, page))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,19 +72,19 @@ func TestThreatModelTestsExist(t *testing.T) {
 		}
 	}
 	all := parseClaims(string(text), isRepositoryDir)
-	if len(all) < 50 {
-		t.Errorf("%s names %d tests, want at least 50", securityTestsPage, len(all))
+	if len(all) < least {
+		t.Errorf("%s names %d tests, want at least %d", page, len(all), least)
 	}
 	for _, c := range all {
 		switch in := tests[c.name]; {
 		case scriptName.MatchString(c.name):
 			if found, err := filepath.Glob(filepath.Join(root, c.dir, "testdata", "*", c.name)); err != nil || len(found) != 1 {
-				t.Errorf("%s: package %q has no test script %s", securityTestsPage, c.dir, c.name)
+				t.Errorf("%s: package %q has no test script %s", page, c.dir, c.name)
 			}
 		case c.dir == "":
-			t.Errorf("%s: no package before test %s, which is in %v", securityTestsPage, c.name, in)
+			t.Errorf("%s: no package before test %s, which is in %v", page, c.name, in)
 		case !slices.Contains(in, c.dir):
-			t.Errorf("%s: package %s has no test %s, which is in %v", securityTestsPage, c.dir, c.name, in)
+			t.Errorf("%s: package %s has no test %s, which is in %v", page, c.dir, c.name, in)
 		}
 	}
 }
