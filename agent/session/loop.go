@@ -38,10 +38,9 @@ type loop struct {
 	next  *managerStream // the stream that may replace main
 	spare *managerStream // a stream that has ended, and whose connection the next one can use
 
-	overload overload
-
 	opened         bool            // there was a current stream since the start
 	unconfirmed    bool            // main's heartbeats are not confirmed in time
+	searchedAt     time.Time       // when that last began
 	othersTried    bool            // since then, the client has dialled other managers
 	othersAnswered bool            // and one of them has sent its hello
 	round          []*cav1.Manager // managers to try before the next pause
@@ -58,7 +57,7 @@ func (c *Client) Run(ctx context.Context) error {
 	defer stop()
 	l := &loop{Client: c, streams: &links, retry: time.NewTimer(0)}
 	defer l.retry.Stop()
-	defer l.dropSpare()
+	defer func() { l.spare.disconnect() }()
 	c.setMain(nil)
 	defer c.setMain(nil)
 	l.retryScheduled = true
@@ -88,9 +87,6 @@ func (l *loop) handle(ctx context.Context, e event) {
 	if e.stream != l.main && e.stream != l.next {
 		return
 	}
-	if l.main != nil && l.next.isSlow() {
-		l.overload.otherWasSlow = true
-	}
 	switch e.kind {
 	case welcomed:
 		l.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "a manager answered", slog.String("manager", nodeOf(e.stream.manager)))
@@ -110,7 +106,10 @@ func (l *loop) handle(ctx context.Context, e event) {
 
 // release closes the connection of a stream that has ended, or keeps it for an attempt after a pause.
 func (l *loop) release(k *managerStream) {
-	if k == l.next && !k.welcomed() && l.canReuse(k) {
+	refused := k == l.next && !k.welcomed()
+	replaced := l.next == nil && l.main != nil && !sameManager(k.manager, l.main.manager)
+	if (refused || replaced) && l.canReuse(k) {
+		l.spare.disconnect()
 		l.spare, l.round = k, nil
 		return
 	}
@@ -135,10 +134,8 @@ func (l *loop) confirmed(ctx context.Context, k *managerStream) {
 	if k == l.next {
 		l.promote(ctx)
 	}
-	_, lease := k.heartbeats.timings()
-	l.overload.confirm(time.Now(), lease)
 	l.unconfirmed, l.round = false, nil
-	l.dropSpare()
+	l.checkSpare()
 	if l.outdated() { // main goes on until the leader confirms next
 		l.schedule(ctx)
 		return
@@ -154,8 +151,7 @@ func (l *loop) outdated() bool { return l.main != nil && l.main.certificate != l
 // handleUnconfirmed starts to look for another manager, because the leader does not confirm the
 // heartbeats of k in time.
 func (l *loop) handleUnconfirmed(ctx context.Context, k *managerStream) {
-	l.overload.lateAt = time.Now()
-	if l.waitsFor(k) {
+	if k == l.next && l.canReuse(k) {
 		return
 	}
 	if k == l.next {
@@ -167,7 +163,7 @@ func (l *loop) handleUnconfirmed(ctx context.Context, k *managerStream) {
 	if !l.unconfirmed {
 		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the leader does not confirm this node's heartbeats, trying another connection",
 			slog.String("manager", nodeOf(k.manager)))
-		l.othersTried, l.othersAnswered = false, false
+		l.searchedAt, l.othersTried, l.othersAnswered = time.Now(), false, false
 	}
 	l.unconfirmed = true
 	if l.next == nil {
@@ -258,9 +254,7 @@ func (l *loop) tryNext(ctx context.Context) {
 	if l.isStopAnnounced() || l.next != nil || (l.main != nil && !l.unconfirmed && !l.outdated()) {
 		return
 	}
-	if l.spare != nil && !l.canReuse(l.spare) {
-		l.dropSpare()
-	}
+	l.checkSpare()
 	m := l.pick()
 	if m == nil { // there is no manager to try
 		l.schedule(ctx)
@@ -269,7 +263,7 @@ func (l *loop) tryNext(ctx context.Context) {
 	streamCtx, stop := context.WithCancel(ctx)
 	k := l.newStream(m, stop)
 	if l.spare != nil {
-		k.conn, k.certificate, k.dialledAt = l.spare.conn, l.spare.certificate, l.spare.dialledAt
+		k.conn, k.certificate = l.spare.conn, l.spare.certificate
 	}
 	l.next, l.spare = k, nil
 	timeout := min(firstHelloTimeout<<min(l.rounds, 8), maxHelloTimeout)

@@ -1,7 +1,10 @@
 package session
 
 import (
+	"slices"
 	"time"
+
+	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 )
 
 // Each new session costs the managers a handshake, a barrier, all assignments and a log entry. If agents answered each late
@@ -17,53 +20,32 @@ func (ms *managerStream) isConnected() bool {
 	return time.Since(*ms.receivedAt.Load()) < slowLeases*lease && ms.client.isAcknowledged(ms.conn)
 }
 
-// waitsFor reports whether a late confirmation of k is no reason for another session.
-func (l *loop) waitsFor(k *managerStream) bool {
-	// A second manager has just reached the leader, so a third one would wait for that leader too. A renewal has tried no second one.
-	isLastChoice := k == l.next && (l.main == nil || !sameManager(k.manager, l.main.manager) || len(l.candidates()) == 1)
-	// Only confirmations extend an overload: a session that the leader ignores still gets assignments.
-	_, lease := k.heartbeats.timings()
-	isOverloaded := l.overload.active && time.Since(l.overload.confirmedAt) < slowLeases*lease
-	return (isLastChoice || isOverloaded) && k.isConnected()
-}
-
-// isSlow reports whether a stream that has had no confirmation yet is older than a manager without load needs for one. It is
-// false for nil.
-func (ms *managerStream) isSlow() bool {
-	return ms != nil && time.Since(ms.startedAt) >= firstHelloTimeout
-}
-
-// maxReuse limits the attempts over one connection. The client then tries the other managers again.
+// maxReuse limits the time since the start of a search. The client then closes the spare connection, and a search that
+// continues tries all managers.
 const maxReuse = 2 * time.Minute
 
-// canReuse reports whether the next attempt should use the connection of k, whose manager has not accepted a second session.
+// canReuse reports whether the connection of k is the only one that a search needs beside that of the current stream.
 // Two of three managers include one of each quorum, so the third has nothing to add while the hosts of both answer.
 func (l *loop) canReuse(k *managerStream) bool {
-	if l.main == nil || !l.unconfirmed || len(l.candidates()) > 3 {
+	if k == nil || l.main == nil {
 		return false
 	}
-	isCurrent := k.certificate == l.certificate() && time.Since(k.dialledAt) < maxReuse
-	return isCurrent && l.isAcknowledged(l.main.conn) && l.isAcknowledged(k.conn)
+	managers := l.candidates()
+	has := func(s *managerStream) bool {
+		return l.isAcknowledged(s.conn) && slices.ContainsFunc(managers, func(m *cav1.Manager) bool { return sameManager(m, s.manager) })
+	}
+	reached := 2
+	if sameManager(k.manager, l.main.manager) {
+		reached = 1
+	}
+	isCurrent := k.certificate == l.certificate() && time.Since(l.searchedAt) < maxReuse
+	return isCurrent && reached > len(managers)/2 && has(l.main) && has(k)
 }
 
-// dropSpare closes the connection that the loop has kept for the next attempt.
-func (l *loop) dropSpare() {
-	l.spare.disconnect()
-	l.spare = nil
-}
-
-// overload tracks whether the managers work, but none is faster than the current one. The zero value means that they are not overloaded.
-type overload struct {
-	// active is true from a confirmation that another manager was too slow to provide, until confirmations have been in time for a lease.
-	active bool
-	// otherWasSlow is true if another manager has neither confirmed nor refused in time since the last confirmation.
-	otherWasSlow bool
-	// lateAt is the last time at which a confirmation was overdue, and confirmedAt the last at which one arrived.
-	lateAt, confirmedAt time.Time
-}
-
-// confirm records a confirmation.
-func (o *overload) confirm(now time.Time, lease time.Duration) {
-	o.active = (o.active || o.otherWasSlow) && now.Sub(o.lateAt) < lease
-	o.otherWasSlow, o.confirmedAt = false, now
+// checkSpare closes the connection that the loop has kept, unless the next search can use it.
+func (l *loop) checkSpare() {
+	if !l.canReuse(l.spare) {
+		l.spare.disconnect()
+		l.spare = nil
+	}
 }

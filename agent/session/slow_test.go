@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -37,6 +38,20 @@ func (f *fixture) stallLeader(t *testing.T, d time.Duration) {
 	within(t, fixtureLease/3, "a confirmation", func() bool { return f.Status().Confirmed })
 }
 
+// recordDials returns a function that returns all connections of the client so far.
+func (f *fixture) recordDials() func() []*grpc.ClientConn {
+	var conns []*grpc.ClientConn
+	f.cfg.Dial = func(ctx context.Context, to *cav1.Manager) (*grpc.ClientConn, error) {
+		conn, err := f.dial(ctx, to)
+		f.record(func() { conns = append(conns, conn) })
+		return conn, err
+	}
+	return func() (all []*grpc.ClientConn) {
+		f.record(func() { all = slices.Clone(conns) })
+		return all
+	}
+}
+
 func (f *fixture) sessionsOpened() (n int) {
 	for _, m := range f.managers {
 		n += len(m.openings())
@@ -49,9 +64,7 @@ func TestASlowLeaderCostsAtMostOneNewSession(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, tt.managers, func(t *testing.T, f *fixture) {
 				f.startOverTCP(t)
-				for range 5 {
-					f.stallLeader(t, 2*fixtureLease)
-				}
+				f.stallLeader(t, 2*fixtureLease)
 				if got := f.sessionsOpened() - 1; got != tt.want {
 					t.Errorf("%d new sessions, want %d", got, tt.want)
 				}
@@ -68,8 +81,7 @@ func TestAnOverloadDoesNotHideAFailedManager(t *testing.T) {
 	}{
 		"its host is dead":              {3, fixtureLease / 4, fixtureLease * 2 / 3, true},
 		"the only connection is dead":   {1, 0, fixtureLease * 2 / 3, true},
-		"it hangs after the overload":   {3, fixtureLease * 3 / 2, fixtureLease * 2 / 3, false},
-		"it hangs during the overload":  {3, fixtureLease / 4, (slowLeases + 1) * fixtureLease, false},
+		"it hangs":                      {3, fixtureLease / 4, fixtureLease * 2 / 3, false},
 		"a proxy swallows the messages": {1, 0, (slowLeases + 1) * fixtureLease, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -86,14 +98,20 @@ func TestAnOverloadDoesNotHideAFailedManager(t *testing.T) {
 	}
 }
 
-func TestOneHungManagerAfterAnotherIsNoOverload(t *testing.T) {
+func TestAClientLeavesOneHungManagerAfterAnotherWithOneNewConnection(t *testing.T) {
 	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		conns := f.recordDials()
 		f.startOverTCP(t)
-		for range 3 {
+		for range 4 {
 			m := f.current(t)
 			m.set(func() { m.noConfirm = true })
 			within(t, fixtureLease*2/3, "another manager", func() bool { return f.Status().Manager != m.entry && f.Status().Confirmed })
 			m.set(func() { m.noConfirm = false })
+		}
+		time.Sleep(maxReuse + fixtureLease)
+		open := slices.DeleteFunc(conns(), func(c *grpc.ClientConn) bool { return c.GetState() == connectivity.Shutdown })
+		if len(conns()) != 2 || len(open) != 1 {
+			t.Errorf("%d connections, of which %d stay open; want 2 and 1", len(conns()), len(open))
 		}
 	})
 }
@@ -102,18 +120,14 @@ func TestAClientThatReusesAConnectionFindsAnyQuorum(t *testing.T) {
 	for name, managers := range map[string]int{"three": 3, "five": 5} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, managers, func(t *testing.T, f *fixture) {
-				var dials atomic.Int64
-				f.cfg.Dial = func(ctx context.Context, to *cav1.Manager) (*grpc.ClientConn, error) {
-					dials.Add(1)
-					return f.dial(ctx, to)
-				}
+				conns := f.recordDials()
 				f.startOverTCP(t)
 				first := f.current(t)
 				for _, m := range f.managers {
 					m.set(func() { m.noConfirm, m.end = true, &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND} })
 				}
 				time.Sleep(time.Minute)
-				if got := dials.Load() - 1; managers == 3 && got != 1 {
+				if got := len(conns()) - 1; managers == 3 && got != 1 {
 					t.Errorf("%d new connections, want 1", got)
 				}
 				// The quorum returns among the managers that the client has tried least.

@@ -47,10 +47,8 @@ type managerStream struct {
 	// certificate is the number of the certificate that was current when the stream was
 	// dialled.
 	certificate uint64
-	// dialledAt is the start of the connection, which an earlier stream can have used. startedAt is that of the stream.
-	dialledAt, startedAt time.Time
-	stop                 context.CancelFunc
-	done                 chan struct{} // closed when run has returned
+	stop        context.CancelFunc
+	done        chan struct{} // closed when run has returned
 
 	wake          chan struct{}         // there is something new to send
 	farewell      chan modelv1.Farewell // the last message to send
@@ -84,7 +82,7 @@ type sentBatch struct{ sequence, number uint64 }
 
 func (c *Client) newStream(m *cav1.Manager, stop context.CancelFunc) *managerStream {
 	return &managerStream{
-		client: c, manager: m, certificate: c.certificate(), dialledAt: time.Now(), startedAt: time.Now(), stop: stop, done: make(chan struct{}),
+		client: c, manager: m, certificate: c.certificate(), stop: stop, done: make(chan struct{}),
 		wake: c.outbox.listen(), farewell: make(chan modelv1.Farewell),
 		helloReceived: make(chan struct{}), periodReset: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		heartbeats: newHeartbeats(),

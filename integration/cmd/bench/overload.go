@@ -27,15 +27,17 @@ const (
 
 var overloadRows = map[string]target{newConnections: atMost(1), "all running": none}
 
-// overload deploys a service while the first manager, which leads, gets as little CPU time for each agent as in deploy-million.
+// overload deploys a service while each manager gets as little CPU time for each agent as in deploy-million. If only one of
+// three were slow, its agents would just move to the others.
 func overload(ctx context.Context, env *environment) error {
 	wait.Sleep(ctx, env.pace.settle)
 	g, ctx := errgroup.WithContext(ctx)
 	throttled, release := context.WithCancel(ctx)
 	defer release()
-	g.Go(func() error {
-		return throttle(throttled, env.swarm.managers[0].cmd.Process, max(minCoreShare, corePerAgent*float64(env.agents)))
-	})
+	share := max(minCoreShare, corePerAgent*float64(env.agents))
+	for _, m := range env.swarm.managers {
+		g.Go(func() error { return throttle(throttled, m.cmd.Process, share) })
+	}
 	g.Go(func() error {
 		defer release()
 		began, before := time.Now(), env.fleet.dials()
