@@ -44,9 +44,16 @@ func TestAProcessOfTheHostKeepsItsPortWhenATeamPublishesIt(t *testing.T) {
 	outside := h.wire.Outside
 	serveOn(t, h.kernel, "agent", "127.0.0.1:31001")
 	stop := serveOn(t, h.kernel, "sshd", ":31002")
-	networktest.Publish(s.Services[1], networktest.TCP, 31001, 80)
-	networktest.Publish(s.Services[1], networktest.TCP, 31002, 80)
+	for _, address := range []string{"10.99.0.14:31003", "10.99.0.14:31004", "127.0.0.1:31004"} {
+		serveOn(t, h.kernel, "proxy", address)
+	}
+	for port := uint32(31001); port <= 31004; port++ {
+		networktest.Publish(s.Services[1], networktest.TCP, port, 80)
+	}
 	s.apply(s.hosts...)
+	expectServer(t, h.kernel, "proxy", "10.99.0.14:31003", "10.99.0.14:31004", "127.0.0.1:31004")
+	expectServer(t, outside, "proxy", "10.99.0.14:31003", "10.99.0.14:31004")
+	expectServer(t, h.kernel, "bank", "127.0.0.1:31003", "[::1]:31003")
 	expectServer(t, h.kernel, "agent", "127.0.0.1:31001")
 	expectClosed(t, testContainer{kernel: h.kernel, name: "a client of localhost"}, "[::1]:31001")
 	expectServer(t, h.kernel, "sshd", "127.0.0.1:31002", "[::1]:31002", "10.99.0.14:31002")
@@ -54,8 +61,8 @@ func TestAProcessOfTheHostKeepsItsPortWhenATeamPublishesIt(t *testing.T) {
 	expectServer(t, outside, "bank", "10.99.0.14:31001", "10.99.0.11:31002")
 	expectServer(t, h.kernel, "bank", "127.0.0.1:8080")
 	out, err := h.manager.Check(t.Context(), &localv1.CheckNetworkRequest{})
-	if faults := out.GetFaults(); len(faults) != 2 || !strings.Contains(faults[0], "31001/tcp, and gets connections in place of the team") {
-		t.Errorf("faults %q, %v; want the two processes", faults, err)
+	if faults := out.GetFaults(); len(faults) != 4 || !strings.Contains(faults[0], "31001/tcp, and gets connections in place of the team") {
+		t.Errorf("faults %q, %v; want one for each port", faults, err)
 	}
 
 	h.applied()

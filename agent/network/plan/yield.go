@@ -14,14 +14,15 @@ import (
 // that connects to a name tries both.
 type Reach uint8
 
-// The higher value includes the lower one.
+// A Reach is a set of these bits.
 const (
-	LoopbackAddresses Reach = iota + 1
-	AllAddresses
+	LoopbackAddresses Reach = 1 << iota
+	OtherAddresses
+	AllAddresses = LoopbackAddresses | OtherAddresses
 )
 
-// keptSets contains the host's set for the ports with each reach.
-var keptSets = map[Reach]string{LoopbackAddresses: "kept_loopback_ports", AllAddresses: "kept_ports"}
+// keptSets contains the host's set for the ports with each bit.
+var keptSets = map[Reach]string{LoopbackAddresses: "kept_loopback_ports", OtherAddresses: "kept_ports"}
 
 // Keeps reports whether the host's table leaves a published port to a process of the host.
 func (r Ruleset) Keeps(port state.NodePort) bool {
@@ -49,8 +50,12 @@ func (p Plans) yieldPorts(s *state.State, listeners map[state.NodePort]Reach) {
 
 func (o *Objects) yieldPort(port state.NodePort, reach Reach, ofEveryNode bool) {
 	key := port.String()
-	o.Host.addIfLoaded(Element{keptSets[reach], key})
-	if reach != AllAddresses {
+	for bit, set := range keptSets {
+		if reach&bit != 0 {
+			o.Host.addIfLoaded(Element{set, key})
+		}
+	}
+	if reach&OtherAddresses == 0 {
 		return
 	}
 	delete(o.Router.Elements, Element{"own_ports", key})

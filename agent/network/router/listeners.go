@@ -91,17 +91,20 @@ func (k *kernel) teamPortListeners(s *state.State) (found map[state.NodePort]pla
 			if found == nil {
 				found = map[state.NodePort]plan.Reach{}
 			}
-			found[l.NodePort] = max(found[l.NodePort], l.reach())
+			found[l.NodePort] |= l.reach()
 		}
 	}
 	return found, nil
 }
 
 func (s socket) reach() plan.Reach {
-	if s.address.IsLoopback() {
+	switch {
+	case s.address.IsLoopback():
 		return plan.LoopbackAddresses
+	case s.address.IsUnspecified():
+		return plan.AllAddresses
 	}
-	return plan.AllAddresses
+	return plan.OtherAddresses
 }
 
 // isNameserver reports whether the socket is one whose packets no published port gets.

@@ -37,7 +37,7 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 func (k *kernel) deleteLoopbackFlows(listeners map[state.NodePort]plan.Reach) error {
 	ports := map[uint16]bool{}
 	for p, reach := range listeners {
-		if p.Protocol == "udp" && reach == plan.LoopbackAddresses {
+		if p.Protocol == "udp" && reach&plan.LoopbackAddresses != 0 {
 			ports[p.Number] = true
 		}
 	}
