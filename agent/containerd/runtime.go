@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
+	contentproxy "github.com/containerd/containerd/v2/core/content/proxy"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
@@ -198,7 +199,8 @@ func New(cfg Config) (*Runtime, error) {
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", err)
 	}
-	c, err := client.NewWithConn(conn, client.WithDefaultRuntime(runcRuntime))
+	store := sizeCheckingStore{contentproxy.NewContentStore(conn)}
+	c, err := client.NewWithConn(conn, client.WithDefaultRuntime(runcRuntime), client.WithServices(client.WithContentStore(store)))
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", errors.Join(err, conn.Close()))
 	}

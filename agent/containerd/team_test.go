@@ -4,19 +4,24 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/volume"
+	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
 	"github.com/skep-project/skep/internal/tarcopy"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -33,6 +38,7 @@ func TestWhatANodeDoesForATeamCountsAsTheTeams(t *testing.T) {
 		{"a team has 16 copies at a time", copiesWait},
 		{"an image sets no shorter interval of checks", imageChecksAreLimited},
 		{"a huge config of an image is not read", hugeConfigsAreRefused},
+		{"nor is a stored one with a false size", falseSizesAreRefused},
 		{"a long command line is not read whole", commandLinesAreCut},
 		{"its files on the disk are measured", filesAreMeasured},
 		{"all teams leave a reserve", teamsLeaveAReserve}, // last, because it limits the host
@@ -133,6 +139,32 @@ func hugeConfigsAreRefused(t *testing.T, th *testHost) {
 	tmpl := shell(forever)
 	tmpl.Container.Image = "huge.test/box:1"
 	if err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "at most 16 MiB") {
+		t.Errorf("prepare: %v, want a rejection with the limit", err)
+	}
+}
+
+// falseSizesAreRefused has a config that the node does not download, because it has the same bytes as a layer of another image.
+func falseSizesAreRefused(t *testing.T, th *testHost) {
+	registry := imagetrusttest.NewRegistry(t, false)
+	containerdtest.Alias(t, th.HostsDir, "false.test", serve(t, registry.ServeHTTP))
+	put := func(mediaType string, data []byte) imagespec.Descriptor {
+		return imagespec.Descriptor{MediaType: mediaType, Digest: registry.PutBlob("box", data), Size: int64(len(data))}
+	}
+	layer := put(imagespec.MediaTypeImageLayer, make([]byte, 17<<20)) // an empty archive
+	prepare := func(tag string, config imagespec.Descriptor) error {
+		text, err := json.Marshal(imagespec.Manifest{MediaType: imagespec.MediaTypeImageManifest, Config: config, Layers: []imagespec.Descriptor{layer}})
+		th.must(err)
+		registry.PutManifest("box", tag, imagespec.MediaTypeImageManifest, text)
+		tmpl := shell(forever)
+		tmpl.Container.Image = "false.test/box:" + tag
+		c := th.runtime.Task(th.spec(tmpl))
+		t.Cleanup(func() { th.must(c.Remove(th.ctx)) })
+		return c.Prepare(th.ctx)
+	}
+	config := fmt.Appendf(nil, `{"os":"linux","architecture":%q,"rootfs":{"type":"layers","diff_ids":[%q]}}`, runtime.GOARCH, layer.Digest)
+	th.must(prepare("1", put(imagespec.MediaTypeImageConfig, config)))
+	err := prepare("2", imagespec.Descriptor{MediaType: imagespec.MediaTypeImageConfig, Digest: layer.Digest, Size: 100})
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "at most 16 MiB") {
 		t.Errorf("prepare: %v, want a rejection with the limit", err)
 	}
 }
