@@ -177,8 +177,9 @@ func (t screenedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	if s.limit > reachOutside && !proxied && reachOf(peer.AddrPort().Addr(), net.InterfaceAddrs) == reachNode {
 		t.allowNamedBy(resp)
 	}
-	// Users read the text of an error, so only the registry and a known service for tokens may provide it.
-	knownForTokens := req.Response == nil && (verified || s.limit == reachNode)
+	// Users read the text of an error, so only the registry and a verified service for tokens may provide it. A registry on the
+	// node can be that of a team, and can name any local port as its realm.
+	knownForTokens := req.Response == nil && verified
 	if s.limit != reachAll && !knownForTokens {
 		_ = resp.Body.Close() // nothing was read
 		resp.Body, resp.ContentLength = http.NoBody, 0

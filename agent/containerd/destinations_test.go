@@ -87,7 +87,8 @@ func TestOnlyARegistryOnTheNodeLeadsToOtherPortsOfTheNode(t *testing.T) {
 		{far + fmt.Sprintf("[host.%q]", serve(t, http.NotFound)), "redirect/127.0.0.1", false, false},
 		{far + fmt.Sprintf("[host.%q]\ncapabilities = [\"push\"]", local), "redirect/127.0.0.1", true, true},
 		{near, "redirect/127.0.0.1", true, false},
-		{near, "realm/127.0.0.1", true, true},
+		{near, "realm/127.0.0.1", true, false},
+		{near + fmt.Sprintf("\n[host.%q]\ncapabilities = [\"push\"]", local), "realm/127.0.0.1", true, true},
 	} {
 		runtime, dir := runtimeWithoutContainerd(t)
 		writeHosts(t, dir, "far.test", tt.hosts)
