@@ -24,6 +24,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -107,6 +108,9 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 // withImage executes step with the task's image. If another program removes the
 // image meanwhile, it pulls the image again.
 func (c *controller) withImage(ctx context.Context, tmpl *modelv1.TaskTemplate, step imageStep) error {
+	if c.spec.HasTeam() {
+		ctx = rpc.WithTeams(ctx, []string{c.spec.Team().GetName()})
+	}
 	for try := 1; ; try++ {
 		img, err := c.keptImage(ctx)
 		if errdefs.IsNotFound(err) {

@@ -59,6 +59,9 @@ func reachOf(ip netip.Addr, own func() ([]net.Addr, error)) reach {
 // destinations limits where the redirects and token realms of one registry lead. The zero value is ready to use.
 // See docs/dev/decisions/0068-a-registry-does-not-lead-into-the-node.md.
 type destinations struct {
+	// forTeam is true if a team has named the registry. It can be the team's own, behind a published port.
+	forTeam bool
+
 	mu sync.Mutex // guards reaches
 	// reaches has the servers, by their origin, that may be more than reachOutside.
 	reaches map[string]reach
@@ -174,11 +177,10 @@ func (t screenedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	if err != nil || resp.StatusCode < http.StatusMultipleChoices {
 		return resp, err
 	}
-	if s.limit > reachOutside && !proxied && reachOf(peer.AddrPort().Addr(), net.InterfaceAddrs) == reachNode {
+	if trusted := s.limit > reachOutside && !t.forTeam; trusted && !proxied && reachOf(peer.AddrPort().Addr(), net.InterfaceAddrs) == reachNode {
 		t.allowNamedBy(resp)
 	}
-	// Users read the text of an error, so only the registry and a verified service for tokens may provide it. A registry on the
-	// node can be that of a team, and can name any local port as its realm.
+	// Users read the text of an error, so only the registry and a verified service for tokens may provide it.
 	knownForTokens := req.Response == nil && verified
 	if s.limit != reachAll && !knownForTokens {
 		_ = resp.Body.Close() // nothing was read

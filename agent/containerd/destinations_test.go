@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-project/skep/internal/rpc"
 )
 
 func serve(t *testing.T, handle http.HandlerFunc) (address string) {
@@ -96,6 +98,10 @@ func TestOnlyARegistryOnTheNodeLeadsToOtherPortsOfTheNode(t *testing.T) {
 		text := fmt.Sprint(err)
 		if got := called.Swap(false); got != tt.called || strings.Contains(text, "private text") != tt.quoted || strings.Contains(text, "is on this node") == tt.called {
 			t.Errorf("%+v: called %v, with the error %v", tt, got, err)
+		}
+		_, err = runtime.ResolveImage(rpc.WithTeams(t.Context(), []string{"shop"}), "far.test/"+tt.repository+local[strings.LastIndex(local, ":"):], nil)
+		if got, want := called.Swap(false), strings.Contains(tt.hosts, local); got != want {
+			t.Errorf("%+v, for a team: called %v, want %v; the error is %v", tt, got, want, err)
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/internal/hostsfile"
+	"github.com/skep-project/skep/internal/rpc"
 )
 
 // The time limits of a registry: to accept a connection and to finish the TLS handshake
@@ -80,7 +81,7 @@ func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resol
 
 // registryHosts returns the clients for all requests to a registry, with its login and with limits for times and destinations.
 func (r *Runtime) registryHosts(ctx context.Context, creds credentials, last *lastHost) docker.RegistryHosts {
-	allowed := &destinations{}
+	allowed := &destinations{forTeam: len(rpc.TeamsOf(ctx)) > 0}
 	return creds.withBearer(last.among(allowed.allowHosts(hostsfile.Hosts(ctx, r.cfg.RunDir, config.HostOptions{
 		HostDir:     config.HostDirFromRoot(r.cfg.HostsDir),
 		Credentials: creds.forHost,
