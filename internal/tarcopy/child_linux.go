@@ -32,7 +32,7 @@ type Child struct {
 
 // ErrKilled means that a signal has ended a [Child], which is how the kernel enforces a limit for memory.
 var ErrKilled = errors.New("the copy was killed, probably at the memory limit of the task, for which files in a tmpfs count: " +
-	"delete the incomplete files, then copy to a volume or raise --limit-memory")
+	`"ctl service update --force SERVICE" replaces its tasks, which empties the tmpfs; then copy to a volume or raise --limit-memory`)
 
 const (
 	// childName is the first argument of the child, and requestVariable the variable with its childRequest.

@@ -89,3 +89,11 @@ func TestAChildCopiesInACgroupWithoutFreeProcessIDs(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// No program can start in a task whose tmpfs has all its memory, not even rm.
+func TestAKilledCopyNamesACommandThatNeedsNoMemoryOfTheTask(t *testing.T) {
+	t.Parallel()
+	if err := childError(-1, ""); !strings.Contains(err.Error(), "ctl service update --force") {
+		t.Errorf("got %v, want the command that replaces the task", err)
+	}
+}
