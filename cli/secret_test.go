@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // fileWith writes data to a new file and returns its path.
@@ -163,4 +165,22 @@ func TestLabelsOfASecretCanChange(t *testing.T) {
 	check(t, run("secret ls --format {{.Labels}}"), 0, "b=2,c=x=y\n")
 	check(t, run("secret update key"), 2, "", "secret update: nothing to change", "ctl secret rotate")
 	check(t, run("secret update --label-add =1 key"), 2, "", "want KEY=VALUE")
+}
+
+func TestIfChangedComparesWithTheDataOfARotationInProgress(t *testing.T) {
+	t.Parallel()
+	for noun, method := range map[string]string{"secret": "RotateSecret", "config": "RotateConfig"} {
+		s, old, next := clitest.ThreeManagers(), fileWith(t, "old"), fileWith(t, "new")
+		check(t, clitest.Run(t, s, noun, "create", "key", old), 0, "")
+		check(t, clitest.Run(t, s, noun, "create", "next", next), 0, "")
+		s.Files[0].Rotation = &modelv1.FileRotation{Next: s.Files[1].GetId(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING}
+		s.Files[1].Replaces = s.Files[0].GetId()
+		check(t, clitest.Run(t, s, noun, "rotate", "-d", "--if-changed", "key", next), 0, formatter.ID(s.Files[1].GetId()), "is getting this data already")
+		if slices.Contains(s.Calls, method) {
+			t.Errorf("%s: the same data has requested another rotation", noun)
+		}
+		if clitest.Run(t, s, noun, "rotate", "-d", "--if-changed", "key", old); !slices.Contains(s.Calls, method) {
+			t.Errorf("%s: the former data counts as unchanged", noun)
+		}
+	}
 }

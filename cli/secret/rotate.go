@@ -63,13 +63,18 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 	}
 }
 
-// reportUnchanged prints the id of the present version if that has the data and no rotation is replacing it. It needs no new
-// field of the request to rotate, which an older leader would ignore.
+// reportUnchanged prints the id of the newest version if that has the data, and follows its rotation if that has not ended. It
+// needs no new field of the request to rotate, which an older leader would ignore.
 func (n noun) reportUnchanged(ctx context.Context, c *cli.Context, api *conn.Conn, data []byte) (bool, error) {
 	for try := 1; ; try++ {
 		v, err := n.get(ctx, api, c.Args().First())
-		if err != nil || len(data) == 0 || isChanging(v.file) { // the leader refuses such a rotation with the reason
+		if err != nil || len(data) == 0 || v.file.GetRemoving() || len(v.file.GetReplaces()) > 0 { // the leader refuses such a rotation with the reason
 			return false, err
+		}
+		if r := v.file.GetRotation(); r.GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING {
+			if v, err = n.get(ctx, api, formatter.ID(r.GetNext())); err != nil || v.file.GetRemoving() {
+				return false, err
+			}
 		}
 		same, err := n.hasData(ctx, api, v.file, data)
 		if conn.RetriesConflict(err, try) {
@@ -78,16 +83,25 @@ func (n noun) reportUnchanged(ctx context.Context, c *cli.Context, api *conn.Con
 		if !same {
 			return false, err
 		}
-		if !c.Bool("quiet") {
-			api.Streams().Info("%s %s has this data already, nothing was changed", n.name, v.file.GetSpec().GetName())
-		}
-		return true, api.Streams().Println("%s", formatter.ID(v.file.GetId()))
+		return true, n.reportVersion(ctx, c, api, v)
 	}
 }
 
-// isChanging reports whether f is a version that is gaining the name, is losing it or has lost it.
-func isChanging(f *modelv1.File) bool {
-	return f.GetRemoving() || len(f.GetReplaces()) > 0 || f.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING
+// reportVersion ends a command whose data is that of an existing version.
+func (n noun) reportVersion(ctx context.Context, c *cli.Context, api *conn.Conn, v view) error {
+	version, isNext := formatter.ID(v.file.GetId()), len(v.file.GetReplaces()) > 0
+	switch name := v.file.GetSpec().GetName(); {
+	case c.Bool("quiet"):
+	case isNext:
+		api.Streams().Info("%s %s is getting this data already", n.name, name)
+	default:
+		api.Streams().Info("%s %s has this data already, nothing was changed", n.name, name)
+	}
+	if err := api.Streams().Println("%s", version); err != nil || !isNext || c.Bool("detach") {
+		return err
+	}
+	r := rotation{noun: n, api: api, ref: c.Args().First(), next: version}
+	return r.follow(ctx, c, v.users)
 }
 
 // secretHasData lets the leader compare the data in an update that keeps the labels, because no user can read a secret.

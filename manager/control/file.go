@@ -180,7 +180,7 @@ func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Messag
 			return lookup.NotFound(ft.name, ref)
 		case f.GetMeta().GetVersion() != version:
 			return request.OutOfSequence(ft.name+" "+ref, f.GetMeta().GetVersion(), version)
-		case len(f.GetReplaces()) > 0:
+		case len(f.GetReplaces()) > 0 && (len(sameData) == 0 || len(spec.GetLabels()) > 0): // a next version has no labels, and can only be compared
 			return ft.refuseRotating(f)
 		case len(sameData) > 0 && subtle.ConstantTimeCompare(sameData, f.GetData()) == 0:
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s %s: only its labels can change, and its data differs", ft.name, ref),

@@ -266,3 +266,22 @@ func TestARotationStopsATaskOnlyWhenItsSuccessorIsPrepared(t *testing.T) {
 		}
 	})
 }
+
+func TestTheNextVersionCanBeComparedButNotChanged(t *testing.T) {
+	t.Parallel()
+	w := newFileWorld(t)
+	w.secret("key", "one")
+	w.serviceWith("a", withSecrets("key"))
+	next := w.rotate("two")
+	update := func(data string, labels map[string]string) error {
+		_, err := w.UpdateSecret(w.Ctx(), &controlv1.UpdateSecretRequest{
+			RequestId: newRequestID(), Ref: next.String(), Version: w.snapshot().File(next).GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: labels}, SameData: []byte(data),
+		})
+		return err
+	}
+	if err := update("two", nil); err != nil {
+		t.Errorf("the same data: %v", err)
+	}
+	w.WantRefusal(update("one", nil), errdefs.IsInvalidArgument, "its data differs", "ctl secret rotate")
+	w.WantRefusal(update("two", map[string]string{"a": "b"}), errdefs.IsFailedPrecondition, "is being rotated", "try again")
+}
