@@ -17,6 +17,8 @@ const (
 	enforce     = "ctl image trust enforce"
 	// maxProposals limits the proposed rules, and the proposed updates. For more rules, the user chooses a prefix.
 	maxProposals = 20
+	// loadedImageNote follows the detail if a command resolves a tag. The state does not show whether an image was loaded.
+	loadedImageNote = `; an update with only a tag takes the registry's image of that name, so add @DIGEST to one from "ctl image load"`
 )
 
 func imageTrust(snap *store.Snapshot) weaknesses {
@@ -44,6 +46,9 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 	if len(trust.GetRules()) > 0 {
 		detail = "the rules for images only warn"
 	}
+	if len(updates) > 0 {
+		detail += loadedImageNote
+	}
 	slices.Sort(updates)
 	return weakness(wholeSwarm, detail, slices.Concat(rules, updates[:min(len(updates), maxProposals)], []string{checkImages, enforce})...)
 }
@@ -51,10 +56,15 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 // pin returns the command that adds the digest to the image of a service.
 func pin(trust *modelv1.ImageTrust, svc *modelv1.Service, image reference.Named) []string {
 	name := reference.FamiliarString(image)
-	if imagetrust.RuleOf(trust, image) == nil && imagetrust.CoversRepository(trust, image) { // only digests have rules, as those of loaded images
+	if needsDigest(trust, image) {
 		name += "@DIGEST"
 	}
 	return update(svc, "--image", name)
+}
+
+// needsDigest reports whether only digests of the repository have rules, as those of loaded images.
+func needsDigest(trust *modelv1.ImageTrust, image reference.Named) bool {
+	return imagetrust.RuleOf(trust, image) == nil && imagetrust.CoversRepository(trust, image)
 }
 
 func untrustedImages(snap *store.Snapshot) (found weaknesses) {
@@ -65,7 +75,11 @@ func untrustedImages(snap *store.Snapshot) (found weaknesses) {
 	for svc := range snap.Services() {
 		for i, image := range lookup.RunningImages(snap, svc) {
 			if v := imagetrust.Judge(trust, image, svc.GetImageProofs()); v.Fault != imagetrust.Trusted && !svc.GetRemoving() {
-				found = append(found, serviceWeakness(svc, i == 0, reference.FamiliarString(image)+": "+v.Reason, mendImage(trust, svc, image, v.Fault))...)
+				detail := reference.FamiliarString(image) + ": " + v.Reason
+				if i == 0 && imagetrust.Pinned(image) == "" && !needsDigest(trust, image) {
+					detail += loadedImageNote
+				}
+				found = append(found, serviceWeakness(svc, i == 0, detail, mendImage(trust, svc, image, v.Fault))...)
 				break
 			}
 		}

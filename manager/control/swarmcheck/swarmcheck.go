@@ -49,7 +49,7 @@ var checks = []struct {
 	{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
 	{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 	{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
-	{"team-labels", medium, "these labels can stop a Traefik that all teams share", teamLabels},
+	{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},
 	{"host-network", medium, "these containers reach every port of their nodes, also on loopback", eachService(hostNetwork)},
 	{"capabilities", medium, "these containers have more rights in the kernel than others", eachService(capabilities)},
 	{"host-users", medium, "root in these containers is root on their nodes", ifNodesHaveUserns(eachService(hostUsers))},

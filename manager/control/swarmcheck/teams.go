@@ -30,11 +30,20 @@ func command(name string, words []string) []string {
 	return []string{strings.Join(quoted, " ")}
 }
 
-func teamRoot(snap *store.Snapshot) (found weaknesses) {
+func teamRoot(snap *store.Snapshot) weaknesses { return teamsAllowed(snap, teamspec.CanGiveRoot) }
+
+// directsTraefik reports whether an entry of TeamSpec.allow is a label whose value is a file that Traefik reads, or an address that it calls.
+func directsTraefik(entry string) bool {
+	key, isLabel := strings.CutPrefix(strings.ToLower(entry), string(teamspec.AllowLabel)+"=")
+	return isLabel && (strings.HasSuffix(key, ".usersfile") || strings.HasSuffix(key, ".server.url") || strings.Contains(key, ".forwardauth."))
+}
+
+// teamsAllowed finds the teams with risky entries in TeamSpec.allow.
+func teamsAllowed(snap *store.Snapshot, isRisky func(entry string) bool) (found weaknesses) {
 	for t := range snap.Teams() {
 		var entries, flags []string
 		for _, entry := range t.GetSpec().GetAllow() {
-			if teamspec.CanGiveRoot(entry) {
+			if isRisky(entry) {
 				entries, flags = append(entries, entry), append(flags, "--allow-rm", entry)
 			}
 		}
@@ -86,8 +95,9 @@ func confineToWorkers(snap *store.Snapshot, t *modelv1.Team, managers []*modelv1
 	return "", updateTeam(t, flags)
 }
 
-// teamLabels finds the labels that a service had before its adoption, or got from an older leader.
-func teamLabels(snap *store.Snapshot) (found weaknesses) {
+// teamLabels finds risky labels that a team may use, and unreadable ones that a service had before its adoption, or got from an older leader.
+func teamLabels(snap *store.Snapshot) weaknesses {
+	found := teamsAllowed(snap, directsTraefik)
 	for svc := range snap.Services() {
 		x, _ := id.FromBytes(svc.GetId()) // the store has validated it
 		if svc.GetRemoving() || snap.TeamOfService(x) == nil {

@@ -83,3 +83,13 @@ func TestATrialNamesThePlaceOfEachSettingThatNoAdminCanAllow(t *testing.T) {
 		t.Errorf("got %v, want refusals at %q", resp, want)
 	}
 }
+
+func TestAnAllowedLabelForAFileOrAnAddressIsAFinding(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"middlewares.shop.basicauth.usersfile", "middlewares.shop.forwardauth.address", "services.shop.loadbalancer.server.url"} {
+		w, entry := newWorld(t), "label=traefik.http."+key
+		w.raiseToFifthLevel()
+		w.must(w.team("shop", fmt.Sprintf(`allow: [%q, "label=traefik.http.routers.shop.priority"]`, entry)))
+		w.wantWeaknesses("team-labels", "shop: it may use "+entry+" [ctl team update --allow-rm "+entry+" shop]")
+	}
+}

@@ -145,3 +145,13 @@ func TestNoCommandOfACheckReplacesTheCertificateOfARotator(t *testing.T) {
 	}))
 	w.wantWeaknesses("long-lived-users", "nightly: rotator with certificates for 2 months; a timer needs them from one run to the next, so skip this user, or let the job log in []")
 }
+
+func TestAProposedUpdateOfATagWarnsAboutLoadedImages(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.service(w.Server, "db", withImage("example.com/db:1")))
+	w.must(w.changeTrust(`add {pattern: "example.com/*"}`))
+	const note = `; an update with only a tag takes the registry's image of that name, so add @DIGEST to one from "ctl image load" [ctl service update --image example.com/db:1 db`
+	w.wantWeaknesses("image-trust", "swarm: the rules for images only warn"+note+" ctl image trust check ctl image trust enforce]")
+	w.wantWeaknesses("untrusted-images", "db: example.com/db:1: it has no digest, so a push or a load can replace it"+note+"]")
+}
