@@ -38,3 +38,8 @@ func TestAnAdoptionOrAReleaseListsItsObjectsAndAsksOrWarns(t *testing.T) {
 		}
 	}
 }
+
+func TestAReleaseCountsServices(t *testing.T) {
+	t.Parallel()
+	check(t, clitest.Run(t, clitest.ThreeManagers().AddPing(), "team", "rm", "ping"), 0, "", "will release 1 service:")
+}

@@ -83,9 +83,9 @@ func change(c *cli.Context, s *iostreams.Streams, send sender, movesObjects bool
 
 // showNews prints the objects and warnings of result that are not in shown.
 func showNews(s *iostreams.Streams, team string, dryRun bool, result, shown *controlv1.TeamChange) {
-	list := func(deed string, all, known []*controlv1.TeamObject) {
+	list := func(deed, noun string, all, known []*controlv1.TeamObject) {
 		if names := without(objectNames(all), objectNames(known)); len(names) > 0 {
-			s.Info("team %s %s %s:", team, deed, formatter.Count(uint64(len(names)), "object"))
+			s.Info("team %s %s %s:", team, deed, formatter.Count(uint64(len(names)), noun))
 			for _, name := range names {
 				s.Info("  %s", name)
 			}
@@ -95,8 +95,8 @@ func showNews(s *iostreams.Streams, team string, dryRun bool, result, shown *con
 	if dryRun {
 		adopts, releases = "will adopt", "will release"
 	}
-	list(adopts, result.GetAdopted(), shown.GetAdopted())
-	list(releases, result.GetReleased(), shown.GetReleased())
+	list(adopts, "object", result.GetAdopted(), shown.GetAdopted())
+	list(releases, "service", result.GetReleased(), shown.GetReleased())
 	s.Warnings(without(result.GetWarnings(), shown.GetWarnings()))
 }
 
