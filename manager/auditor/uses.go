@@ -72,12 +72,20 @@ func (r *Recorder) RecordUse(ctx context.Context, c rpc.Caller, use *logv1.Audit
 	}
 	use.Initiator, use.By, use.Count, use.First = initiator, r.cfg.Self.Bytes(), 1, now.UnixNano()
 	if err := r.report(ctx, []*logv1.AuditEvent{use}); err != nil {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the audit trail cannot record this use: %v", err), "repeat the command when the swarm has a leader")
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the audit trail cannot record this use: %v", err), unrecordedHint(err))
 	}
 	r.counters.events.Inc()
 	r.counters.records.Inc()
 	r.uses.add(k, use, time.Now())
 	return nil
+}
+
+// unrecordedHint returns what helps after the leader has not stored a record.
+func unrecordedHint(err error) string {
+	if errdefs.IsResourceExhausted(err) {
+		return `if the leader's disk is full, free some space on its host, where "ctl explain" shows what fills it; then repeat the command`
+	}
+	return "repeat the command when the swarm has a leader"
 }
 
 // count counts a use that is in the trail. Otherwise it returns the limit for the records of its caller.

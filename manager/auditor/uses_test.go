@@ -3,12 +3,14 @@ package auditor
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
@@ -121,4 +123,14 @@ func TestUsesThatEndedAreForgotten(t *testing.T) {
 			t.Errorf("uses of a day ago are still in memory: %v", r.uses.callers)
 		}
 	})
+}
+
+func TestTheHintOfAUseWithoutARecordFitsTheCause(t *testing.T) {
+	t.Parallel()
+	for want, cause := range map[string]error{"free some space": errdefs.ErrResourceExhausted, "has a leader": errdefs.ErrUnavailable} {
+		r := New(Config{Report: func(context.Context, []*logv1.AuditEvent) error { return cause }})
+		if got := rpc.HintOf(r.RecordUse(t.Context(), alice("Exec"), useOf("sh"))); !strings.Contains(got, want) {
+			t.Errorf("%v: got the hint %q, want %q in it", cause, got, want)
+		}
+	}
 }
