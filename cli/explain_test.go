@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -100,4 +101,15 @@ func TestExplainAnswersOnAHostWithoutManagers(t *testing.T) {
 		"  it is the witness: it stores the log of the swarm and cannot read it, so it cannot replace them\n"+
 		"  only if the disks of all managers are lost, restore a backup: ctl swarm restore\n"+
 		"  next: journalctl -u skep -n 50\n")
+}
+
+func TestExplainWithoutAnObjectBeginsWithTheFullDiskOfTheManager(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.Nodes, s.Services, s.Tasks = s.Nodes[:1], nil, nil
+	s.Explanation = &controlv1.ExplainResponse{Findings: []*controlv1.Finding{
+		{Cause: hostfault.FullDisk("dev01"), Evidence: []string{"all images: 9GiB"}, Command: "ctl image prune"},
+		{Cause: "dev01: it is drained"},
+	}}
+	check(t, clitest.Run(t, s, "explain"), 0, "dev01: its disk is too full for the log of the swarm\n  all images: 9GiB\n  next: ctl image prune\nNo services yet.\n")
 }

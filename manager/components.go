@@ -214,6 +214,9 @@ func (g group) RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged b
 // CanLose returns nil if the group keeps its quorum without the node's vote.
 func (g group) CanLose(node id.ID) error { return g.membership.CanLose(node) }
 
+// DiskSpace returns an error while the disk of this manager is too full for changes.
+func (g group) DiskSpace() error { return g.raft.DiskSpace() }
+
 // services returns the manager's services and their implementations.
 func (m *Manager) services() map[*grpc.ServiceDesc]any {
 	return map[*grpc.ServiceDesc]any{

@@ -116,6 +116,11 @@ func TestATeamReachesNoProcessOfAHostByPublishingItsPort(t *testing.T) {
 	for _, from := range []*netns.Namespace{h.wire.Outside, h.kernel, s.proxy[1].kernel} {
 		expectServer(t, from, "sshd", both...)
 	}
+	out, err := h.manager.Check(t.Context(), &localv1.CheckNetworkRequest{})
+	closed := slices.DeleteFunc(slices.Clone(out.GetFaults()), func(f string) bool { return !strings.Contains(f, "the other nodes cannot reach this process") })
+	if len(closed) != 1 || !strings.Contains(closed[0], "31001/tcp") {
+		t.Errorf("faults %q, %v; want that only the port in mode host is closed to the other nodes", out.GetFaults(), err)
+	}
 }
 
 // TestTheSubnetOfATeamHidesNoMachineFromOthers has a machine outside with the addresses of a service and its tasks, and with a free one.

@@ -139,7 +139,11 @@ func print(s *iostreams.Streams, resp *controlv1.ExplainResponse) error {
 	if len(resp.GetFindings()) == 0 {
 		return s.Println("%s: no fault found", resp.GetObject())
 	}
-	for _, f := range resp.GetFindings() {
+	return printFindings(s, resp.GetFindings())
+}
+
+func printFindings(s *iostreams.Streams, findings []*controlv1.Finding) error {
+	for _, f := range findings {
 		lines := append([]string{f.GetCause()}, f.GetEvidence()...)
 		if err := s.Println("%s\n  next: %s", strings.Join(lines, "\n  "), f.GetCommand()); err != nil {
 			return err

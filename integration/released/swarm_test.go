@@ -140,6 +140,7 @@ type group struct {
 func (g group) Leader() uint64         { return g.leader }
 func (group) MissedSince(uint64) int64 { return 0 }
 func (group) Contact() error           { return nil }
+func (group) DiskSpace() error         { return nil }
 func (group) Reachability(uint64) controlv1.ManagerStatus_Reachability {
 	return controlv1.ManagerStatus_REACHABILITY_REACHABLE
 }

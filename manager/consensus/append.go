@@ -240,6 +240,11 @@ func (r *Runner) writable() error {
 	if lost := r.logErr.Load(); lost != nil {
 		return *lost
 	}
+	return r.DiskSpace()
+}
+
+// DiskSpace returns [ErrDiskFull] while this member refuses proposals for lack of space.
+func (r *Runner) DiskSpace() error {
 	if r.diskFull.Load() {
 		return fmt.Errorf("less than %d MiB is free in %s; free some space; running tasks are not affected: %w", freeBytes>>20, r.cfg.Dir, ErrDiskFull)
 	}

@@ -63,6 +63,8 @@ type Group interface {
 	// CanLose returns nil if the group keeps its quorum without the vote of the node.
 	// Otherwise its error contains the numbers. Only the leader can answer.
 	CanLose(node id.ID) error
+	// DiskSpace returns an error while the disk of this manager is too full for changes.
+	DiskSpace() error
 	// CommitTimes returns how long the leader takes to commit a change at present, and how long its disk takes of
 	// that. The times are 0 if there was no change.
 	CommitTimes(ctx context.Context) (commit, write time.Duration, err error)
@@ -131,6 +133,7 @@ type Server struct {
 	cfg       Config
 	fetches   *rate.Limiter // see fetchRate
 	teamRates teams.Rates
+	keptPorts teams.KeptPorts
 	// ensureServiceCA changes the whole state, also in the server for teams.
 	ensureServiceCA func(context.Context) error
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"path"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/teams"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
 var _ rpc.TeamServer = (*Server)(nil)
@@ -35,6 +37,10 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 	}
 	if s.cfg.CallNode != nil {
 		cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error {
+			if network, is := response.(*localv1.CheckNetworkResponse); is {
+				network.Faults = s.keptPorts.Faults(node, func() []string { return s.sharedNetworkFaults(ctx, node) })
+				return nil
+			}
 			if err := (teams.NodeScope{Snapshot: db.Snapshot()}).Check(kind, request); err != nil {
 				return err
 			}
@@ -54,6 +60,20 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 	scoped := newServer(cfg)
 	scoped.ensureServiceCA = s.ensureServiceCA
 	return scoped, nil
+}
+
+// sharedCheckTimeout limits a network check whose result several callers get, so none of them may cancel it.
+const sharedCheckTimeout = 4 * time.Second
+
+// sharedNetworkFaults returns the faults of a node's network, or none if it does not answer.
+func (s *Server) sharedNetworkFaults(ctx context.Context, node id.ID) []string {
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), sharedCheckTimeout)
+	defer stop()
+	answer := &localv1.CheckNetworkResponse{}
+	if s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK, &localv1.CheckNetworkRequest{}, answer) != nil {
+		return nil
+	}
+	return answer.GetFaults()
 }
 
 // TeamOwns reports whether ref is a name of the team, or the id of one of its objects.

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -61,13 +62,13 @@ type Listener struct {
 	Process string // its name and id; empty if they are not known
 	Port    state.NodePort
 	Keeps   bool // the process gets the connections, because the port is that of a team
+	Closed  bool // the host refuses the other nodes at the port
 }
 
 // String returns the fault in one sentence.
 func (l Listener) String() string {
 	if l.Keeps {
-		return fmt.Sprintf("%s of this host listens on port %d/%s, and gets connections in place of the team that publishes the port: let one of them use another port",
-			cmp.Or(l.Process, "a process"), l.Port.Number, l.Port.Protocol)
+		return hostfault.KeptPort{Port: fmt.Sprintf("%d/%s", l.Port.Number, l.Port.Protocol), Closed: l.Closed}.Sentence(cmp.Or(l.Process, "a process"))
 	}
 	return fmt.Sprintf("%s of this host listens on port %d/%s, but containers get the connections, because a service publishes the port: let one of them use another port",
 		cmp.Or(l.Process, "a process"), l.Port.Number, l.Port.Protocol)

@@ -194,7 +194,8 @@ func (r *Router) logListener(ctx context.Context, l check.Listener) {
 // listenersOf returns each process that listens on a published port. The keys of both maps are the inodes of sockets.
 func listenersOf(ports map[string]state.NodePort, processes map[string]string, want plan.Ruleset) (all []check.Listener) {
 	for inode, p := range ports {
-		all = append(all, check.Listener{Process: processes[inode], Port: p, Keeps: want.Keeps(p)})
+		_, closed := want.Elements[plan.Element{Set: "closed_ports", Key: p.String()}]
+		all = append(all, check.Listener{Process: processes[inode], Port: p, Keeps: want.Keeps(p), Closed: closed})
 	}
 	slices.SortFunc(all, func(a, b check.Listener) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.Compact(all) // a process can have a socket for each address

@@ -9,6 +9,7 @@ import (
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -22,9 +23,22 @@ func isDiskPressure(c *modelv1.NodeCondition) bool {
 // askDisk asks a node with a full disk what fills it.
 func (s *Server) askDisk(ctx context.Context, e *explainer, n *modelv1.Node) {
 	answers := len(e.silent) == 0 && s.cfg.Group.Contact() == nil
-	if answers && slices.ContainsFunc(n.GetStatus().GetConditions(), isDiskPressure) {
+	if answers && (e.noSpace != nil || slices.ContainsFunc(n.GetStatus().GetConditions(), isDiskPressure)) {
 		e.disk = s.cfg.Nodes.Disk(ctx, idOf(n.GetId()))
 	}
+}
+
+// logSpace adds that this manager has no space for changes. The state can lack the node's condition, because storing that is a change.
+func (e *explainer) logSpace(n *modelv1.Node) {
+	if e.noSpace == nil {
+		return
+	}
+	evidence := []string{e.noSpace.Error(), "while it is the leader, the swarm refuses all changes"}
+	if e.disk != nil {
+		evidence = append(evidence, "the disk of its containers and images has:")
+	}
+	command, largest := e.fullDisk(idOf(n.GetId()))
+	e.add(rankStopped, hostfault.FullDisk(display.NodeName(n)), command, append(evidence, largest...)...)
 }
 
 // fullDisk returns the largest objects on the disk of a node, and the command for the first one. Only that for images deletes something.

@@ -2,6 +2,7 @@ package explain_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -42,6 +43,25 @@ func TestExplainNamesWhatFillsADisk(t *testing.T) {
 			if !strings.Contains(got, want) {
 				t.Errorf("got %q, want %q in it", got, want)
 			}
+		}
+	}
+}
+
+func TestAManagerExplainsItsFullDiskWithoutAStoredCondition(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	w.Group.DiskErr = errors.New("less than 128 MiB is free in /state")
+	w.SetCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, response proto.Message) error {
+		if disk, is := response.(*dispatchv1.MeasureDiskResponse); is {
+			disk.Largest = []*dispatchv1.DiskObject{{Kind: dispatchv1.DiskObject_KIND_VOLUME, Volume: "data", Bytes: 9 << 30}}
+		}
+		return nil
+	})
+	own, other := w.FormatAnswer("self"), w.FormatAnswer("dev02")
+	for _, want := range []string{"its disk is too full", "free in /state", "volume data: 9GiB"} {
+		if !strings.Contains(own, want) || strings.Contains(other, want) {
+			t.Errorf("got %q, and %q for another node; want %q only in the first", own, other, want)
 		}
 	}
 }

@@ -34,6 +34,7 @@ import (
 type Group interface {
 	Leader() uint64
 	Contact() error
+	DiskSpace() error
 	CommitTimes(ctx context.Context) (commit, write time.Duration, err error)
 }
 
@@ -71,6 +72,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		tasks := e.currentTasks(svc)
 		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), tasks, nodesWithNetworks(snap, tasks))
 		e.service(svc, tasks)
+		s.explainKeptPorts(ctx, e, svc, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
 		resp.Object = "task " + display.TaskName(snap, t)
@@ -82,6 +84,9 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 			`"ctl node ls" shows it; ask an admin for more`)
 	default:
 		resp.Object = "node " + display.NodeName(n)
+		if idOf(n.GetId()) == s.cfg.Self {
+			e.noSpace = s.cfg.Group.DiskSpace()
+		}
 		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
 			s.askNodes(ctx, e, nil, nil, []id.ID{idOf(n.GetId())})
@@ -100,7 +105,9 @@ func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv
 		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		var asked sync.WaitGroup
 		asked.Go(func() { e.certificates = s.cfg.Nodes.Certificates(ctx, e.snap, current) })
-		e.faults, e.silent = s.networkFaults(ctx, connected)
+		if !e.snap.IsForTeams() { // see explainKeptPorts
+			e.faults, e.silent = s.networkFaults(ctx, connected)
+		}
 		asked.Wait()
 	}
 }
@@ -184,6 +191,7 @@ type explainer struct {
 
 	certificates nodes.Certificates
 	disk         *dispatchv1.MeasureDiskResponse // of the explained node; nil: not known
+	noSpace      error                           // why the explained node, if it is this manager, refuses changes
 	// names counts the nodes with a name. It is created on first use.
 	names map[string]int
 }

@@ -38,6 +38,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	}
 	e.certificate(n)
 	e.contact(n)
+	e.logSpace(n)
 	e.conditions(n)
 	switch n.GetSpec().GetAvailability() {
 	case modelv1.Availability_AVAILABILITY_PAUSE:

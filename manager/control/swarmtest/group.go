@@ -15,6 +15,7 @@ type Group struct {
 	LeaderID    uint64
 	Unreachable map[uint64]bool
 	QuorumErr   error                 // result of CanLose
+	DiskErr     error                 // result of DiskSpace
 	ContactErr  atomic.Pointer[error] // result of Contact; nil: no error
 	// CommitTime and WriteTime are the results of CommitTimes.
 	CommitTime, WriteTime time.Duration
@@ -51,6 +52,9 @@ func (g *Group) Contact() error {
 
 // CanLose returns QuorumErr.
 func (g *Group) CanLose(id.ID) error { return g.QuorumErr }
+
+// DiskSpace returns DiskErr.
+func (g *Group) DiskSpace() error { return g.DiskErr }
 
 // CommitTimes returns CommitTime and WriteTime.
 func (g *Group) CommitTimes(context.Context) (commit, write time.Duration, err error) {
