@@ -29,9 +29,12 @@ const (
 	reachAll
 )
 
-// metadataAddresses are those that are not link-local.
+// metadataAddresses are those that are not link-local. The routers refuse them for containers, and a test compares the lists.
 var metadataAddresses = []netip.Addr{
 	netip.MustParseAddr("fd00:ec2::254"),      // AWS
+	netip.MustParseAddr("fd00:ec2::23"),       // AWS, for the identities of pods
+	netip.MustParseAddr("fd00:a9fe:a9fe::1"),  // Linode
+	netip.MustParseAddr("fd00:42::42"),        // Scaleway
 	netip.MustParseAddr("fd20:ce::254"),       // Google Cloud
 	netip.MustParseAddr("fd00:c1::a9fe:a9fe"), // Oracle Cloud
 	netip.MustParseAddr("168.63.129.16"),      // Azure

@@ -7,6 +7,9 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"net/url"
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -43,6 +46,30 @@ func TestOnlyVerifiedTLSReplacesTheCheckOfTheAddress(t *testing.T) {
 		}
 		if errors.As(err, new(screening)) != skipVerify || err != nil && !skipVerify {
 			t.Errorf("with skip_verify %v: got %v", skipVerify, err)
+		}
+	}
+}
+
+func TestAPullAvoidsEachMetadataAddressThatTheRoutersRefuse(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"router.nft", "router_ipv6.nft"} {
+		rules, err := os.ReadFile("../network/plan/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checked := 0
+		for _, rule := range regexp.MustCompile(`.* counter name metadata `).FindAllString(string(rules), -1) {
+			for word := range strings.FieldsSeq(rule) {
+				if a, err := netip.ParseAddr(strings.TrimSuffix(word, ",")); err == nil {
+					checked++
+					if reachOf(a, func() ([]net.Addr, error) { return nil, nil }) != reachAll {
+						t.Errorf("%s refuses %s, but a registry can lead there", file, a)
+					}
+				}
+			}
+		}
+		if checked == 0 {
+			t.Errorf("%s has no rule for a metadata address", file)
 		}
 	}
 }
