@@ -31,7 +31,7 @@ func (l *loop) canReuse(k *managerStream) bool {
 		return false
 	}
 	managers := l.candidates()
-	has := func(s *managerStream) bool {
+	reachesManager := func(s *managerStream) bool {
 		return l.isAcknowledged(s.conn) && slices.ContainsFunc(managers, func(m *cav1.Manager) bool { return sameManager(m, s.manager) })
 	}
 	reached := 2
@@ -39,7 +39,7 @@ func (l *loop) canReuse(k *managerStream) bool {
 		reached = 1
 	}
 	isCurrent := k.certificate == l.certificate() && time.Since(l.searchedAt) < maxReuse
-	return isCurrent && reached > len(managers)/2 && has(l.main) && has(k)
+	return isCurrent && reached > len(managers)/2 && reachesManager(l.main) && reachesManager(k)
 }
 
 // checkSpare closes the connection that the loop has kept, unless the next search can use it.

@@ -26,7 +26,8 @@ type Child struct {
 	Tree *Tree
 	// Cgroups contains the directories of the cgroups.
 	Cgroups []string
-	// Container is a pidfd of the container's first process. The child ends with it, because nobody can delete a cgroup with a process.
+	// Container is a pidfd of the container's first process. The child exits when that process does, because runc
+	// cannot remove the container's cgroup while the child is in it.
 	Container *os.File
 }
 
