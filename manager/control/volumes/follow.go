@@ -185,7 +185,23 @@ func waitingJobWarnings(snap *store.Snapshot, name string) []string {
 	if len(jobs) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("volume %s: the runs of %s wait until another service pins it again, or you do with: %s", name, display.ServiceNames(jobs), phrase.PinCommand(name))}
+	return []string{fmt.Sprintf("volume %s: the runs of %s wait for the next pin, and then get that volume even if it is still empty; "+
+		"a service with the option pin sets it at once, or you do with: %s", name, display.ServiceNames(jobs), phrase.PinCommand(name))}
+}
+
+// runningUserWarnings returns a warning if a ready node runs a task with v. An operator can have repeated the command for a lost node.
+func runningUserWarnings(snap *store.Snapshot, v *modelv1.Volume) []string {
+	node := idOf(v.GetNode())
+	if snap.Node(node).GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY {
+		return nil
+	}
+	for t := range snap.TasksByNode(node) {
+		if t.HoldsReplica() && slices.Contains(t.Volumes, idOf(v.GetId())) {
+			return []string{fmt.Sprintf("volume %s: its node is ready, and task %s uses it; undo this with: ctl volume create --opt pin=true --node %s %[1]s",
+				v.GetName(), display.TaskName(snap, t), display.NodeRefOf(snap, node))}
+		}
+	}
+	return nil
 }
 
 // NeededBy returns the pinned volumes that a task without a node needs, if they exist.

@@ -138,3 +138,20 @@ func TestAJobWaitsForTheNextPin(t *testing.T) {
 		})
 	}
 }
+
+func TestARepeatedUnpinSaysHowToKeepTheNewVolume(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.pin("data")
+		w.Create(pinnedService("db", "data"))
+		w.wantPlaces("dev03*")
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		first := w.unpin()
+		w.wantPlaces("dev01*")
+		const want = "undo this with: ctl volume create --opt pin=true --node dev01 data"
+		if second := w.unpin(); strings.Contains(first, "undo") || !strings.Contains(second, want) {
+			t.Errorf("warnings %q, then %q; want %q only the second time", first, second, want)
+		}
+	})
+}

@@ -334,7 +334,8 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 			return nil
 		}
 		resp.Warnings = []string{fmt.Sprintf("volume %s: its data stays on node %s; the next task can start on another node, with an empty volume", v.GetName(), volumeNode(tx.Snapshot, v))}
-		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), waitingJobWarnings(tx.Snapshot, v.GetName()), runningCopyWarnings(tx.Snapshot, v))
+		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), waitingJobWarnings(tx.Snapshot, v.GetName()),
+			runningCopyWarnings(tx.Snapshot, v), runningUserWarnings(tx.Snapshot, v))
 		return errors.Join(releaseVolume(tx, v.GetName()), tx.Delete(store.KindVolume, x.Bytes()))
 	})
 	return resp, err
