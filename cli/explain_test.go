@@ -54,6 +54,13 @@ func TestExplainAnswersWithoutAQuorum(t *testing.T) {
 	s.Daemon.UnreachableManagers = append(s.Daemon.UnreachableManagers, "dev03 (192.0.2.3:2377)")
 	check(t, clitest.Run(t, s, "explain", "web"), 0, text, "ctl: stale: the last state that this manager received")
 
+	known := s.Daemon.GetUnreachableManagers()
+	s.Daemon.UnreachableManagers = nil // a leader steps down before it calls its followers unreachable
+	if r := clitest.Run(t, s, "explain", "web"); !strings.Contains(r.Out, "because too few managers respond") {
+		t.Errorf("just after the loss of the quorum: output:\n%swant the managers that the refusal names", r.Out)
+	}
+	s.Daemon.UnreachableManagers = known
+
 	s.Daemon.Error = "no session with a manager for 20s" // because there is no leader
 	check(t, clitest.Run(t, s, "explain", "web"), 0, text, "ctl: stale: the last state that this manager received")
 	s.Daemon.State, s.Daemon.Error = localv1.State_STATE_ERROR, "consensus: it must rejoin"

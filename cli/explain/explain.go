@@ -80,7 +80,7 @@ func ask(ctx context.Context, api *conn.Conn, ref string) (*controlv1.ExplainRes
 		return &controlv1.ExplainResponse{Object: "node " + daemon.GetHostname(), Findings: []*controlv1.Finding{fault(daemon)}}, nil
 	}
 	req, unreachable := &controlv1.ExplainRequest{Ref: ref}, daemon.GetUnreachableManagers()
-	if !daemon.GetOutOfContact() { // else the call would wait for a leader
+	if !daemon.GetOutOfContact() || len(unreachable) == 0 { // the call waits for a leader, so skip it if the cause is known
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.Explain, req)
 		refusal := rpc.RefusalOf(err)
 		if refusal.GetNotManager() != nil && daemon.GetError() != "" {
