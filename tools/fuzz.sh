@@ -33,7 +33,7 @@ within) # what "go test" runs in place of a package's binary: COUNTx BINARY ...
 	packages | while read -r dir; do
 		path=$(go list "$dir")
 		echo "== $path"
-		go test -c -fuzz . -o "$bin/test" "$dir"
+		go test -c -vet=off -ldflags=-s -fuzz . -o "$bin/test" "$dir"
 		(cd "$dir" && targets "$bin/test" -test.fuzztime "$1" -test.fuzzcachedir "$corpora/$path" </dev/null)
 	done
 	;;
