@@ -2,7 +2,7 @@
 # checks.sh has the functions of the tests on virtual machines. The tests set n to the number of
 # the machine that a command runs on; faults counts the failed checks.
 faults=0
-vm() { timeout "${T:-60}" ./machine.sh ssh "$n" "$@"; }
+vm() { timeout --verbose "${T:-60}" ./machine.sh ssh "$n" "$@"; }
 must() { # must WHAT COMMAND: the command succeeds on the machine
 	if out=$(vm "$2" 2>&1); then echo "ok      $1"; else faults=$((faults + 1)); echo "NOT OK  $1"; echo "$out" | tail -n 4 | cut -c1-160 | sed 's/^/          /'; fi
 }
