@@ -87,6 +87,8 @@ func (p *jobPlanner) startDue(schedule *modelv1.Schedule, due, clock int64) (sta
 	running := last != nil && last.GetEndedAt() == 0
 	deadline := schedule.GetDeadline()
 	switch {
+	case !p.global() && p.svc.GetSpec().GetReplicatedJob().GetCompletions() == 0:
+		p.skip(due, "the job had 0 replicas")
 	case deadline > 0 && clock-due >= deadline:
 		p.skip(due, "its deadline had passed")
 	case running && schedule.GetOverlap() != modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_REPLACE && p.onlyRetries():

@@ -212,3 +212,19 @@ func TestARunThatOnlyRetriesFailsAtTheNextTime(t *testing.T) {
 		}
 	}
 }
+
+// A run without tasks would complete at once, and count as a success in the metrics.
+func TestAJobWithoutReplicasSkipsItsTimes(t *testing.T) {
+	t.Parallel()
+	j := newJob(0, 0, scheduled("0 * * * *"))
+	j.Now = Plan(j.Situation).Wake
+	j.settle(t)
+	j.want(t, "without replicas", "", 0)
+	if got, want := j.Service.GetJob().GetSkippedReason(), "the job had 0 replicas"; got != want {
+		t.Errorf("reason of the skipped time %q, want %q", got, want)
+	}
+	j.Service.GetSpec().GetReplicatedJob().Completions = 1
+	j.Now = Plan(j.Situation).Wake
+	j.settle(t)
+	j.want(t, "with a replica", "1 running 0", 1)
+}
