@@ -42,7 +42,8 @@ type loop struct {
 	unconfirmed    bool            // main's heartbeats are not confirmed in time
 	searchedAt     time.Time       // when that last began
 	othersTried    bool            // since then, the client has dialled other managers
-	othersAnswered bool            // and one of them has sent its hello
+	othersAnswered bool            // and one of them has sent its hello in the last round
+	overtaken      bool            // or in any round, so the leader may ignore main
 	round          []*cav1.Manager // managers to try before the next pause
 	rounds         int             // rounds without success
 	retry          *time.Timer
@@ -93,7 +94,7 @@ func (l *loop) handle(ctx context.Context, e event) {
 		if l.main == nil {
 			l.promote(ctx)
 		} else if !sameManager(e.stream.manager, l.main.manager) {
-			l.othersAnswered = true
+			l.othersAnswered, l.overtaken = true, true
 		}
 	case confirmed:
 		l.confirmed(ctx, e.stream)
@@ -106,7 +107,7 @@ func (l *loop) handle(ctx context.Context, e event) {
 
 // release closes the connection of a stream that has ended, or keeps it for an attempt after a pause.
 func (l *loop) release(k *managerStream) {
-	refused := k == l.next && !k.welcomed()
+	refused := k == l.next && !k.welcomed() && !l.overtaken
 	replaced := l.next == nil && l.main != nil && !sameManager(k.manager, l.main.manager)
 	if (refused || replaced) && l.canReuse(k) {
 		l.spare.disconnect()
@@ -163,7 +164,7 @@ func (l *loop) handleUnconfirmed(ctx context.Context, k *managerStream) {
 	if !l.unconfirmed {
 		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the leader does not confirm this node's heartbeats, trying another connection",
 			slog.String("manager", nodeOf(k.manager)))
-		l.searchedAt, l.othersTried, l.othersAnswered = time.Now(), false, false
+		l.searchedAt, l.othersTried, l.othersAnswered, l.overtaken = time.Now(), false, false, false
 	}
 	l.unconfirmed = true
 	if l.next == nil {
@@ -305,7 +306,7 @@ func (l *loop) pick() *cav1.Manager {
 
 // shuffled returns the managers in random order, to spread the agents over them. The manager
 // just lost comes last. While main is open, its manager is omitted, unless no other one answers
-// and the connection to it may be dead: then it comes first.
+// and main may be dead or ignored: then it comes first.
 func (l *loop) shuffled(lost *cav1.Manager) []*cav1.Manager {
 	all := l.candidates()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -316,10 +317,10 @@ func (l *loop) shuffled(lost *cav1.Manager) []*cav1.Manager {
 		return all
 	}
 	others := slices.DeleteFunc(slices.Clone(all), func(m *cav1.Manager) bool { return sameManager(m, l.main.manager) })
-	if alone := len(others) == 0 || l.othersTried && !l.othersAnswered; alone && !l.main.isConnected() {
+	if alone := len(others) == 0 || l.othersTried && !l.othersAnswered; alone && (l.overtaken || !l.main.isConnected()) {
 		return append([]*cav1.Manager{l.main.manager}, others...)
 	}
-	l.othersTried = true
+	l.othersTried, l.othersAnswered = true, false
 	return others
 }
 

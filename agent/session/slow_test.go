@@ -174,3 +174,20 @@ func TestOtherMessagesDoNotHideAManagerThatConfirmsNothing(t *testing.T) {
 		}
 	})
 }
+
+// The leader has counted a session at the second manager, and ignores the older one. That manager then loses the quorum,
+// which the first one keeps with a witness.
+func TestAClientReplacesItsSessionAfterItHasLostANewerOne(t *testing.T) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		conns := f.recordDials()
+		f.startOverTCP(t)
+		second := f.managers[1-slices.Index(f.managers, f.current(t))]
+		for _, m := range f.managers {
+			m.set(func() { m.from = 3 })
+		}
+		within(t, fixtureLease, "a newer session", func() bool { return second.connected() == 1 })
+		second.set(func() { second.end = &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND} })
+		conns()[1].Close()
+		within(t, fixtureLease/3, "a confirmed session", func() bool { return f.Status().Confirmed })
+	})
+}
