@@ -1,7 +1,9 @@
 package reconcile
 
 import (
+	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -13,11 +15,19 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// RequiresPin reports whether a service is a job that gets the volume with the name only while that is pinned. After the end of
+// RequiresPin reports whether a service is a job that is bound to the data of the pinned volume with the name. After the end of
 // a pin, a job would otherwise complete with an empty volume, and a backup would report success.
 func RequiresPin(job *modelv1.Service, volume string) bool {
-	_, found := slices.BinarySearch(job.GetJob().GetRequiredPins(), volume)
+	_, found := job.GetJob().GetRequiredPins()[volume]
 	return found
+}
+
+// lacksData reports whether the job is bound to other data than the volume with the name has now. A service with the option pin
+// sets the next pin by itself, on an empty volume, so only an operator can change the data of a job.
+func (sp *servicePlanner) lacksData(name string) bool {
+	required, bound := sp.service.GetJob().GetRequiredPins()[name]
+	v := sp.snap.VolumeByName(name)
+	return bound && !bytes.Equal(v.GetId(), required) && !v.GetConfirmed()
 }
 
 // recordRequiredPins returns svc with the pins that a job requires, or svc itself if they are unchanged. The loop records
@@ -26,29 +36,28 @@ func (sp *servicePlanner) recordRequiredPins(svc *modelv1.Service) *modelv1.Serv
 	if svc.GetSpec().GetReplicatedJob() == nil || sp.snap.FeatureLevel() < featurelevel.Fifth {
 		return svc
 	}
-	var names []string
+	pins := make(map[string][]byte)
 	for _, m := range sp.template(svc.GetTarget()).GetContainer().GetMounts() {
 		if featurelevel.IsVolume(m) {
-			names = append(names, sp.requiredPins(m)...)
+			sp.addRequiredPins(pins, m)
 		}
 	}
-	slices.Sort(names)
-	if names = slices.Compact(names); slices.Equal(names, svc.GetJob().GetRequiredPins()) {
+	if maps.EqualFunc(pins, svc.GetJob().GetRequiredPins(), bytes.Equal) {
 		return svc
 	}
 	svc = proto.CloneOf(svc)
 	if svc.Job == nil {
 		svc.Job = &modelv1.JobStatus{}
 	}
-	svc.Job.RequiredPins = names
+	svc.Job.RequiredPins = pins
 	return svc
 }
 
 // maxRequiredSlots limits the pins that the record of a job has for one mount. Higher slots do not wait for their own volumes.
 const maxRequiredSlots = 1000
 
-// requiredPins returns the volumes that a mount of the job's target gets, or has got, with a pin.
-func (sp *servicePlanner) requiredPins(m *modelv1.Mount) (names []string) {
+// addRequiredPins adds the volumes that a mount of the job's target gets, or has got, with a pin.
+func (sp *servicePlanner) addRequiredPins(pins map[string][]byte, m *modelv1.Mount) {
 	slots := uint64(1)
 	if belongsToSlot(m) {
 		slots = min(sp.service.GetSpec().GetReplicatedJob().GetCompletions(), maxRequiredSlots)
@@ -56,26 +65,27 @@ func (sp *servicePlanner) requiredPins(m *modelv1.Mount) (names []string) {
 	for slot := uint64(1); slot <= slots; slot++ {
 		name, err := placeholder.VolumeName(m, sp.service, slot)
 		if err != nil {
-			return names // it depends on the node or the task, so it has no pin
+			return // it depends on the node or the task, so it has no pin
 		}
 		v := sp.snap.VolumeByName(name)
-		getsPin := v != nil && (volumespec.IsPinned(m) || slices.Contains(sp.followed(sp.service.GetTarget(), slot), v))
-		if getsPin || RequiresPin(sp.service, name) {
-			names = append(names, name)
+		switch {
+		case sp.lacksData(name):
+			pins[name] = sp.service.GetJob().GetRequiredPins()[name]
+		case v != nil && (volumespec.IsPinned(m) || slices.Contains(sp.followed(sp.service.GetTarget(), slot), v)):
+			pins[name] = v.GetId()
 		}
 	}
-	return names
 }
 
-// awaitedPin returns the reason if a new task of a job waits for the next pin of one of its volumes, or "".
+// awaitedPin returns the reason if a new task of a job waits for an operator to pin one of its volumes, or "".
 func (sp *servicePlanner) awaitedPin(number, slot uint64) string {
 	if len(sp.service.GetJob().GetRequiredPins()) == 0 {
 		return ""
 	}
 	for _, m := range sp.template(number).GetContainer().GetMounts() {
 		name, err := placeholder.VolumeName(m, sp.service, slot)
-		if err == nil && RequiresPin(sp.service, name) && sp.snap.VolumeByName(name) == nil {
-			return fmt.Sprintf("volume %s was unpinned, and could be empty; pin it again with: %s", name, phrase.PinCommand(name))
+		if err == nil && sp.lacksData(name) {
+			return fmt.Sprintf("volume %s was unpinned, and could be empty; when it has its data, confirm that with: %s", name, phrase.PinCommand(name))
 		}
 	}
 	return ""

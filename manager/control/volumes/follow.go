@@ -185,8 +185,8 @@ func waitingJobWarnings(snap *store.Snapshot, name string) []string {
 	if len(jobs) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("volume %s: the runs of %s wait for the next pin, and then get that volume even if it is still empty; "+
-		"a service with the option pin sets it at once, or you do with: %s", name, display.ServiceNames(jobs), phrase.PinCommand(name))}
+	return []string{fmt.Sprintf("volume %s: the runs of %s wait until you confirm that the next volume has its data: %s",
+		name, display.ServiceNames(jobs), phrase.PinCommand(name))}
 }
 
 // runningUserWarnings returns a warning if a ready node runs a task with v. An operator can have repeated the command for a lost node.

@@ -155,3 +155,30 @@ func TestARepeatedUnpinSaysHowToKeepTheNewVolume(t *testing.T) {
 		}
 	})
 }
+
+// The database starts with an empty volume, and the operator restores a dump into it.
+func TestAJobWaitsUntilAnOperatorConfirmsThePinThatAServiceHasSet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
+		w.pin("data")
+		w.Create(pinnedService("postgres", "data"))
+		job := plainService("data", 1)
+		job.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
+		w.Create(job)
+		w.wantPlaces("dev03*")
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		w.unpin()
+		w.wantPlaces("pending")
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.Snapshot().VolumeByName("data").GetId()}}
+		w.reportVolumes(1)
+		w.wantPin("data", "dev01")
+		w.wantPlaces("pending")
+		w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true --node NODE data")
+		if err := w.createPin("dev01"); err != nil {
+			t.Fatal(err)
+		}
+		w.wantPlaces("dev01*")
+	})
+}

@@ -116,6 +116,7 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
+		chosen.Confirmed = tx.FeatureLevel() >= featurelevel.Fifth
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
 			if err := tx.PutVolume(chosen); err != nil {
@@ -129,11 +130,16 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 			v = proto.CloneOf(v)
 			v.Found, v.AlsoOn, v.Moved = false, nil, v.GetMoved() || len(v.GetAlsoOn()) > 0
 			v.Used, v.Removing = true, false // a removal did not reach the node
+			v.Confirmed = chosen.GetConfirmed()
 			return tx.PutVolume(v)
 		case idOf(v.GetId()) != x && v.GetRemoving(): // the removal reached the node, but its result not the managers
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
 		case idOf(v.GetId()) != x:
 			return rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s, with other data", v.GetName(), volumeNode(tx.Snapshot, v))
+		case chosen.GetConfirmed() && !v.GetConfirmed():
+			v = proto.CloneOf(v)
+			v.Confirmed = true
+			return tx.PutVolume(v)
 		}
 		return nil
 	})

@@ -46,7 +46,10 @@ type Volume struct {
 	// The move of the data to another node. It can have ended, see VolumeMove.until.
 	Move *VolumeMove `protobuf:"bytes,22,opt,name=move,proto3" json:"move,omitempty"`
 	// A move of the data has begun once, so another node can have an old copy. Apply sets it.
-	Moved         bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
+	Moved bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
+	// An operator has pinned this data with CreateVolume, so jobs accept it in place of an earlier volume with the name.
+	// From feature level 5.
+	Confirmed     bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -154,6 +157,13 @@ func (x *Volume) GetMove() *VolumeMove {
 func (x *Volume) GetMoved() bool {
 	if x != nil {
 		return x.Moved
+	}
+	return false
+}
+
+func (x *Volume) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
 	}
 	return false
 }
@@ -370,7 +380,7 @@ var File_skep_model_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\x89\x03\n" +
+	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa7\x03\n" +
 	"\x06Volume\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -382,7 +392,8 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x05found\x18\x14 \x01(\bR\x05found\x12\x17\n" +
 	"\aalso_on\x18\x15 \x03(\fR\x06alsoOn\x12-\n" +
 	"\x04move\x18\x16 \x01(\v2\x19.skep.model.v1.VolumeMoveR\x04move\x12\x14\n" +
-	"\x05moved\x18\x17 \x01(\bR\x05moved\x1a9\n" +
+	"\x05moved\x18\x17 \x01(\bR\x05moved\x12\x1c\n" +
+	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\"\\\n" +
