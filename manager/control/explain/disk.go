@@ -81,7 +81,7 @@ func (e *explainer) diskObject(o *dispatchv1.DiskObject) string {
 		name = "all images"
 	case dispatchv1.DiskObject_KIND_VOLUME:
 		if name = "volume " + o.GetVolume(); t != nil {
-			name += " of " + task
+			name += " of service " + e.snap.Service(t.Service).GetSpec().GetName() // a volume outlives its tasks
 		}
 	default:
 		name = "an object of a newer version"

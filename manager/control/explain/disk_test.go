@@ -27,7 +27,7 @@ func TestExplainNamesWhatFillsADisk(t *testing.T) {
 	}{
 		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_CONTAINER, Task: num(50).Bytes(), Files: 3}, "the container of web.1: 9GiB in 3 files", "ctl service ps web"},
 		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_LOGS, Task: num(51).Bytes()}, "the logs of a removed task: 9GiB", "ctl image prune"},
-		{&dispatchv1.DiskObject{Kind: volume, Volume: "data", Task: num(50).Bytes(), Partial: true}, "volume data of web.1: at least 9GiB", "ctl volume inspect dev01/data"},
+		{&dispatchv1.DiskObject{Kind: volume, Volume: "data", Task: num(50).Bytes(), Partial: true}, "volume data of service web: at least 9GiB", "ctl volume inspect dev01/data"},
 		{&dispatchv1.DiskObject{Kind: volume, Volume: "x; true"}, "volume x; true: 9GiB", "ctl image prune"},
 		{&dispatchv1.DiskObject{Kind: dispatchv1.DiskObject_KIND_IMAGES}, "all images: 9GiB", "ctl image prune"},
 	} {
