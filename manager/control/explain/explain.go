@@ -70,9 +70,8 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case svc != nil:
 		resp.Object = "service " + svc.GetSpec().GetName()
 		tasks := e.currentTasks(svc)
-		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), tasks, nodesWithNetworks(snap, tasks))
+		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), tasks, nodesToCheck(snap, svc, tasks))
 		e.service(svc, tasks)
-		s.explainKeptPorts(ctx, e, svc, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
 		resp.Object = "task " + display.TaskName(snap, t)
@@ -105,9 +104,7 @@ func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv
 		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		var asked sync.WaitGroup
 		asked.Go(func() { e.certificates = s.cfg.Nodes.Certificates(ctx, e.snap, current) })
-		if !e.snap.IsForTeams() { // see explainKeptPorts
-			e.faults, e.silent = s.networkFaults(ctx, connected)
-		}
+		e.faults, e.silent = s.networkFaults(ctx, connected)
 		asked.Wait()
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -54,7 +53,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	if text := n.GetDescription().GetNetworkFault(); text != "" {
 		e.add(rankFailing, name+": it gets no tasks with networks: "+text, "ctl node inspect --pretty "+ref)
 	}
-	e.networks([]id.ID{x})
+	e.network(x, e.faults[x])
 	e.manager(n, manager)
 	if ahead := n.GetStatus().GetClockAhead(); ahead != 0 {
 		e.add(rankDegraded, fmt.Sprintf("%s: its clock is %s the swarm's clock", name, rpc.FormatClockDifference(time.Duration(ahead))), "timedatectl", onMachine)

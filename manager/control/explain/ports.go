@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -13,17 +12,11 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// explainKeptPorts adds, for the user of a team, the published ports of a service that processes of hosts have. Other users see
-// them among the faults of the nodes.
-func (s *Server) explainKeptPorts(ctx context.Context, e *explainer, svc *modelv1.Service, tasks []*store.Task) {
+// keptPorts adds the published ports of a service that processes of hosts have.
+func (e *explainer) keptPorts(svc *modelv1.Service, tasks []*store.Task) {
 	ports := slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
-	if !e.snap.IsForTeams() || len(ports) == 0 || s.cfg.Group.Contact() != nil {
-		return
-	}
-	nodes := publishingNodes(e.snap, svc, tasks)
-	faults, _ := s.networkFaults(ctx, nodes)
-	for _, node := range nodes {
-		for _, text := range faults[node] {
+	for _, node := range nodesToCheck(e.snap, svc, tasks) {
+		for _, text := range e.faults[node] {
 			kept, _ := hostfault.ParseKeptPort(text)
 			if slices.ContainsFunc(ports, func(p *modelv1.PublishedPort) bool { return withProtocol(portspec.Of(p)) == kept.Port }) {
 				e.keptPort(svc.GetSpec().GetName(), node, kept)
@@ -32,10 +25,18 @@ func (s *Server) explainKeptPorts(ctx context.Context, e *explainer, svc *modelv
 	}
 }
 
-// publishingNodes returns up to maxCheckedNodes nodes with a port of the service, first those of its tasks.
-func publishingNodes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task) []id.ID {
+// withoutKeptPorts returns the faults of a node that concern all its tasks.
+func withoutKeptPorts(faults []string) []string {
+	return slices.DeleteFunc(slices.Clone(faults), func(text string) bool {
+		_, isPort := hostfault.ParseKeptPort(text)
+		return isPort
+	})
+}
+
+// nodesToCheck returns up to maxCheckedNodes nodes: those of the tasks, and then others on which a process can have a port of the service.
+func nodesToCheck(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task) []id.ID {
 	nodes := nodesWithNetworks(snap, tasks)
-	if len(svc.GetSpec().GetPorts()) == 0 {
+	if len(svc.GetSpec().GetPorts()) == 0 || snap.TeamOfService(idOf(svc.GetId())) == nil {
 		return nodes
 	}
 	for n := range snap.Nodes() {
@@ -54,7 +55,10 @@ func withProtocol(p portspec.Port) string {
 }
 
 func (e *explainer) keptPort(service string, node id.ID, p hostfault.KeptPort) {
-	evidence := []string{"a process of the host listens on it, and gets the connections to its addresses: publish another port, or ask an admin"}
+	evidence := []string{
+		"a process of the host listens on it, and gets the connections to its addresses: publish another port",
+		"an admin sees the process with: ctl explain " + e.nodeRef(node),
+	}
 	if p.Closed {
 		evidence = append(evidence, "the other nodes cannot reach that process while the service has the port with mode=host")
 	}

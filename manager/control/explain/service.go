@@ -59,7 +59,8 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.refusingNodes(svc, tasks)
 	e.tasks(tasks)
 	e.ownVolumes(svc, tasks)
-	e.networks(nodesWithNetworks(e.snap, tasks))
+	e.networks(tasks)
+	e.keptPorts(svc, tasks)
 }
 
 // places returns "web.1 on dev01" for each of the first tasks.
@@ -113,16 +114,20 @@ func (f *finding) concern(e *explainer, tasks []*store.Task) {
 	}
 }
 
-// networks adds the faults that nodes find in their container networks, and the nodes that do not answer.
-func (e *explainer) networks(nodes []id.ID) {
-	for _, node := range nodes {
-		if text := e.silent[node]; text != "" {
-			e.add(rankFailing, e.nodeName(node)+": it does not answer the managers", daemonLog, text, onMachine)
-		}
-		if faults := e.faults[node]; len(faults) > 0 {
-			name := e.nodeName(node)
-			e.add(rankDegraded, fmt.Sprintf("%s: its container network has a fault: %s", name, faults[0]), "ctl node inspect --pretty "+e.nodeRef(node), faults[1:]...)
-		}
+// networks adds the faults of the container networks on the nodes of tasks.
+func (e *explainer) networks(tasks []*store.Task) {
+	for _, node := range nodesWithNetworks(e.snap, tasks) {
+		e.network(node, withoutKeptPorts(e.faults[node]))
+	}
+}
+
+// network adds faults that a node has found in its container networks, or that it does not answer.
+func (e *explainer) network(node id.ID, faults []string) {
+	if text := e.silent[node]; text != "" {
+		e.add(rankFailing, e.nodeName(node)+": it does not answer the managers", daemonLog, text, onMachine)
+	}
+	if len(faults) > 0 {
+		e.add(rankDegraded, fmt.Sprintf("%s: its container network has a fault: %s", e.nodeName(node), faults[0]), "ctl node inspect --pretty "+e.nodeRef(node), faults[1:]...)
 	}
 }
 

@@ -39,7 +39,8 @@ func (e *explainer) task(t *store.Task) {
 		if len(e.found) == 0 && t.HoldsReplica() {
 			e.started(t)
 		}
-		e.networks(nodesWithNetworks(e.snap, []*store.Task{t}))
+		e.networks([]*store.Task{t})
+		e.keptPorts(e.snap.Service(t.Service), []*store.Task{t})
 		return
 	}
 	next := ""

@@ -33,13 +33,17 @@ func TestATeamLearnsThatAHostHasItsPortButNotWhichProcess(t *testing.T) {
 		w.must(w.team("shop", `allow: "port=8080"`))
 		w.must(w.service(w.as("shop"), "shop_web", onWorkers, "spec {ports {published: 8080 target: 80}}"))
 		w.run()
+		const want = "shop_web: port 8080/tcp is not available on node dev01"
 		for _, wantChecks := range []int{1, 1, 2} {
 			resp, err := w.as("shop").Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "shop_web"})
-			const want = "shop_web: port 8080/tcp is not available on node dev01"
 			if f := resp.GetFindings(); len(f) != 1 || f[0].GetCause() != want || strings.Contains(resp.String(), "sshd") || checks != wantChecks {
 				w.Errorf("got %v, %v after %d checks; want only %q after %d", resp, err, checks, want, wantChecks)
 			}
 			time.Sleep(3 * time.Second)
+		}
+		resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "shop_web"})
+		if f := resp.GetFindings(); len(f) != 1 || f[0].GetCause() != want {
+			w.Errorf("an admin got %v, %v; want only %q", resp, err, want)
 		}
 	})
 }
