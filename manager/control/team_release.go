@@ -52,8 +52,8 @@ func (c *teamChange) release() (err error) {
 			err = errors.Join(err, c.withhold(svc, names))
 		}
 	}
-	c.warnIf(true, "without team %s, these services reach other teams in shared networks and all ports of nodes, and can run on every node, managers included; "+
-		"to remove them: %s", name, c.removalCommands())
+	c.warnIf(true, "without team %s, these services reach other teams in shared networks and all ports of nodes, take their published ports "+
+		"from processes of the hosts, and can run on every node, managers included; to remove them: %s", name, c.removalCommands())
 	c.warnIf(len(spreading) > 0, "these global services start on more nodes at once: %s", shortList(spreading))
 	slices.Sort(unprotected)
 	c.warnIf(len(unprotected) > 0, "below feature level %d, the services also get these names in shared networks and certificates: %s; "+

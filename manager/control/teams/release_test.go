@@ -109,7 +109,7 @@ func TestAReleaseNamesItsServicesAndWhatTheyGain(t *testing.T) {
 	if err != nil || len(change.GetReleased()) != 2 || w.Snapshot().Index() != before {
 		t.Errorf("got %v (%v), want two services and no change", change, err)
 	}
-	w.wantWarnings(change.GetWarnings(), "reach other teams", "ctl stack rm blog; ctl service rm shop_all", "more nodes at once: shop_all", "below feature level 5", "pay.example.com")
+	w.wantWarnings(change.GetWarnings(), "reach other teams", "from processes of the hosts", "ctl stack rm blog; ctl service rm shop_all", "more nodes at once: shop_all", "below feature level 5", "pay.example.com")
 
 	w.must(w.addRule("https://login.example.com", `claims {key: "sub" value: "ci"} role: USER_ROLE_TEAM_OPERATOR grants {team: "shop" role: USER_ROLE_OPERATOR}`))
 	_, err = w.tryRemoval("shop")
