@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +41,7 @@ func TestWhatANodeDoesForATeamCountsAsTheTeams(t *testing.T) {
 		{"an image sets no shorter interval of checks", imageChecksAreLimited},
 		{"a huge config of an image is not read", hugeConfigsAreRefused},
 		{"nor is a stored one with a false size", falseSizesAreRefused},
+		{"its registry on the node leads to no other port there", redirectsIntoTheNodeAreRefused},
 		{"a long command line is not read whole", commandLinesAreCut},
 		{"its files on the disk are measured", filesAreMeasured},
 		{"all teams leave a reserve", teamsLeaveAReserve}, // last, because it limits the host
@@ -140,6 +143,25 @@ func hugeConfigsAreRefused(t *testing.T, th *testHost) {
 	tmpl.Container.Image = "huge.test/box:1"
 	if err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "at most 16 MiB") {
 		t.Errorf("prepare: %v, want a rejection with the limit", err)
+	}
+}
+
+func redirectsIntoTheNodeAreRefused(t *testing.T, th *testHost) {
+	var called atomic.Bool
+	local := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		called.Store(true)
+		http.NotFound(w, r)
+	})
+	containerdtest.Alias(t, th.HostsDir, "leading.test", serve(t, http.RedirectHandler(local, http.StatusFound).ServeHTTP))
+	for _, team := range []*modelv1.TeamSpec{{Name: "shop"}, nil} {
+		tmpl := shell(forever)
+		tmpl.Container.Image = "leading.test/box" + team.GetName() + ":1"
+		spec := th.spec(tmpl)
+		spec.Team = func() *modelv1.TeamSpec { return team }
+		err := th.runtime.Task(spec).Prepare(th.ctx)
+		if got, want := called.Swap(false), team == nil; got != want {
+			t.Errorf("team %v: called %v, want %v; the error is %v", team, got, want, err)
+		}
 	}
 }
 
