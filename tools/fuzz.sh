@@ -7,10 +7,19 @@ set -euo pipefail
 
 # targets BINARY ARGS...: runs those of a package, in its directory.
 targets() {
-	local target
+	local target output failed
 	for target in $("$1" -test.list '^Fuzz'); do
-		"$1" -test.run '^$' -test.fuzz "^$target\$" "${@:2}"
+		failed=0
+		output=$("$1" -test.run '^$' -test.fuzz "^$target\$" "${@:2}") || failed=1
+		echo "$output"
+		[ $failed = 0 ] || only_out_of_time "$output" || return
 	done
+}
+
+# only_out_of_time OUTPUT: Go 1.26 can report the end of -fuzztime as a failure, by a race between two contexts in
+# internal/fuzz. A failure of a target has further lines, which name its input.
+only_out_of_time() {
+	[ "$(sed '1,/^--- FAIL: /d' <<<"$1")" = $'    context deadline exceeded\nFAIL' ]
 }
 
 packages() {
