@@ -21,7 +21,9 @@ func TestThreeManagers(t *testing.T) {
 	s := newSwarm(t, "--snapshot-interval 100", "m1", "m2", "m3")
 	s.Must("m1", "ctl service create --quiet --name still --replicas 3 alpine sleep 1000000")
 	s.fillState()
+	s.Must("m1", "ctl swarm update --lease 1m") // a daemon stays off for a number of writes, however long they take
 	s.checkUndisturbed("still", s.missWrites)
+	s.Must("m1", "ctl swarm update --lease 10s")
 	s.checkUndisturbed("still", s.moveEachManager)
 	s.pauseLeader("still")
 	s.loseEachManager()
