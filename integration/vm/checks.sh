@@ -4,7 +4,11 @@
 faults=0
 vm() { timeout --verbose "${T:-60}" ./machine.sh ssh "$n" "$@"; }
 must() { # must WHAT COMMAND: the command succeeds on the machine
-	if out=$(vm "$2" 2>&1); then echo "ok      $1"; else faults=$((faults + 1)); echo "NOT OK  $1"; echo "$out" | tail -n 4 | cut -c1-160 | sed 's/^/          /'; fi
+	# The output goes to a file, because the shared connection of ssh keeps a pipe open after the time limit.
+	local status=0
+	vm "$2" >check.log 2>&1 || status=$?
+	out=$(<check.log); rm check.log
+	if [ $status = 0 ]; then echo "ok      $1"; else faults=$((faults + 1)); echo "NOT OK  $1"; echo "$out" | tail -n 4 | cut -c1-160 | sed 's/^/          /'; fi
 }
 until_vm() { must "$1" "for i in \$(seq ${3:-100}); do if $2; then exit 0; fi; sleep 0.3; done; exit 1"; }
 start_new() { # start_new N…: machines with new disks
