@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -188,29 +187,20 @@ func (h *Host) RepairDisk() error {
 	return nil
 }
 
-// remountDisk mounts the disk again. A file system that was shut down or made read-only
-// recovers only after its last unmount. Another mount may exist for a moment: in a process that ends, or in a
-// host that boots and has not set up its mounts yet.
+// remountDisk mounts a copy of the disk. A file system that was shut down or made read-only recovers only after its last
+// unmount, and any process of the machine with a newer mount namespace has a mount of it.
 func (h *Host) remountDisk() error {
-	const tries, rest = 100, 50 * time.Millisecond
-	for try := 1; ; try++ {
-		if err := unix.Unmount(h.stateDir(), 0); err != nil {
-			return err
-		}
-		if err := mountDisk(h.Dir(), h.stateDir()); err != nil {
-			return err
-		}
-		probe := filepath.Join(h.stateDir(), ".repaired")
-		err := os.WriteFile(probe, nil, 0o600)
-		if err == nil {
-			return os.Remove(probe)
-		}
-		notRecovered := errors.Is(err, unix.EIO) || errors.Is(err, unix.EROFS)
-		if !notRecovered || try == tries {
-			return err
-		}
-		time.Sleep(rest)
+	if err := unix.Unmount(h.stateDir(), 0); err != nil {
+		return err
 	}
+	image := filepath.Join(h.Dir(), diskImage)
+	if err := command("cp", "--sparse=always", image, image+".new"); err != nil {
+		return err
+	}
+	if err := os.Rename(image+".new", image); err != nil {
+		return err
+	}
+	return mountDisk(h.Dir(), h.stateDir())
 }
 
 func (h *Host) stateDir() string { return filepath.Join(h.Dir(), "state") }
