@@ -203,6 +203,7 @@ func (s *swarm) writtenFiles(t *testing.T) map[string][]byte {
 // their debug logs, the arguments and environment of their processes, the audit trail and
 // the output of info.
 func TestSecretsInFilesAndProcesses(t *testing.T) {
+	testenv.Need(t, testenv.Root) // a daemon is not dumpable, so its files in /proc belong to root
 	s := sharedSwarm(t)
 	l := s.allSecrets(t).search()
 	files := 0
