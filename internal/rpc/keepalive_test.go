@@ -122,9 +122,8 @@ func TestAStreamToASilentServerIsAcknowledgedUntilPacketsAreLost(t *testing.T) {
 	}
 	raw, err := (<-creds.sockets).SyscallConn()
 	must(err)
-	dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	must(raw.Control(func(fd uintptr) {
-		must(unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll))
+		must(unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, 255)) // drops the server's packets; a filter can need root
 	}))
 	for heartbeats := time.Tick(20 * time.Millisecond); IsAcknowledged(conn); <-heartbeats {
 		must(stream.SendMsg(&emptypb.Empty{}))
