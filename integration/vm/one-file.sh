@@ -14,7 +14,7 @@ vm "head -c -1 /root/ctl >/root/later && if [ \$(tail -c 1 /root/ctl) = 0 ]; the
 was=$(vm "$container") before=$(vm "$daemon")
 T=180 must 'an upgrade restarts the daemon, but no container' "/root/later install && [ \$($container) = $was ] && [ \$($daemon) != $before ]"
 ./machine.sh reboot "$n" >/dev/null || exit 99
-T=300 until_vm 'after a reboot the container runs, and the former runtime is gone' "$container && [ \$(ls /var/lib/skep/runtime | wc -l) = 1 ]" 150
+until_vm 'after a reboot the container runs, and the former runtime is gone' "$container && [ \$(ls /var/lib/skep/runtime | wc -l) = 1 ]" 150
 T=120 must 'purging leaves nothing' 'ctl swarm leave --force && ctl uninstall --purge && ! pgrep "containerd|sleep|^ctl$" &&
 	! find / -xdev \( -name "*skep*" -o -name ctl \) -not -path "/root/*" -not -path "/proc/*" | grep .'
 must 'no unit has failed' '! systemctl --failed --no-legend | grep .'
