@@ -133,7 +133,8 @@ type Agent struct {
 	trustDigest []byte // see SetTrustDigest
 	// wireguardKeys are the arguments of SetWireGuardKeys.
 	wireguardKeys [2][]byte
-	networkFault  string // see SetNetworkFault
+	networkFault  string   // see SetNetworkFault
+	keptPorts     []string // see SetKeptPorts
 	// promotionFault is the argument of SetPromotionFault.
 	promotionFault string
 

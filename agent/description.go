@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -63,12 +64,22 @@ func (a *Agent) SetPromotionFault(reason string) {
 	}
 }
 
+// SetKeptPorts sends the managers the ports of teams that processes of the host have kept, if they have changed. It never blocks.
+func (a *Agent) SetKeptPorts(ports []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !slices.Equal(ports, a.keptPorts) {
+		a.keptPorts = ports
+		wait.Notify(a.changed)
+	}
+}
+
 // addChanging adds the fields of the description that change while the agent runs.
 func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
-	d.NetworkFault, d.PromotionFault = a.networkFault, a.promotionFault
+	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()
 	}

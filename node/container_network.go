@@ -29,12 +29,12 @@ type containerNetwork struct {
 }
 
 // newContainerNetwork returns the network of this host's containers. key encrypts their packets to
-// other hosts, see wireguardKey. me is nil if the caller only removes or disconnects containers.
-func (n *Node) newContainerNetwork(me *keystore.Node, key sealed.Secret) (*containerNetwork, error) {
+// other hosts, see wireguardKey. me and onKeptPorts are nil if the caller only removes or disconnects containers.
+func (n *Node) newContainerNetwork(me *keystore.Node, key sealed.Secret, onKeptPorts func([]string)) (*containerNetwork, error) {
 	c := &containerNetwork{tunnel: &tunnelProcess{log: n.cfg.Log}}
 	cfg := network.Config{
 		RunDir: n.cfg.RunDir, Key: key, Tunnel: c.tunnel, TunnelOnly: n.cfg.TunnelOnly,
-		OnNames: func(names dns.State) { c.server.setNames(names) }, Log: n.cfg.Log,
+		OnNames: func(names dns.State) { c.server.setNames(names) }, OnKeptPorts: onKeptPorts, Log: n.cfg.Log,
 		AwaitNames: func(ctx context.Context) { c.server.awaitNames(ctx) }, // the server logs its failures
 	}
 	if me != nil {
@@ -101,7 +101,7 @@ func (n *Node) hostAddresses() ([]string, error) {
 
 // removeNetwork removes the router and the DNS server after the containers were removed.
 func (n *Node) removeNetwork(ctx context.Context) error {
-	c, err := n.newContainerNetwork(nil, sealed.Secret{})
+	c, err := n.newContainerNetwork(nil, sealed.Secret{}, nil)
 	if err == nil {
 		err = errors.Join(c.server.remove(ctx), c.Remove(ctx))
 	}

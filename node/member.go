@@ -93,7 +93,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	mem.me = n.ensureWireGuardKey(ctx, mem.me)
 	me = mem.me
 	key := n.wireguardKey(ctx, me)
-	if mem.network, err = n.newContainerNetwork(me, key); err != nil {
+	if mem.network, err = n.newContainerNetwork(me, key, func(ports []string) { mem.agent.SetKeptPorts(ports) }); err != nil {
 		return nil, err
 	}
 	if mem.output, err = n.newContainerOutput(); err != nil {

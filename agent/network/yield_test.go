@@ -102,24 +102,21 @@ func TestUDPClientsChangeFromATeamToANewProcessOfTheHost(t *testing.T) {
 func TestATeamReachesNoProcessOfAHostByPublishingItsPort(t *testing.T) {
 	s := newTeamSwarm(t)
 	h, gateway := s.hosts[1], plan.HostAddress.Addr().String()
-	ports := []*modelv1.PublishedPort{{Published: 31001, Target: 80}}
-	s.Tasks[4].HostPorts, s.AllHosts[1].Ports = ports, slices.Concat(s.AllHosts[1].GetPorts(), ports)
+	s.Tasks[4].HostPorts = []*modelv1.PublishedPort{{Published: 31001, Target: 80}, {Published: 31002, Target: 80}, {Published: 31003, Target: 80}}
+	serveOn(t, h.kernel, "agent", "127.0.0.1:31002")
 	serveOn(t, h.kernel, "sshd", ":8080")
 	serveOn(t, h.kernel, "sshd", ":31001")
 	s.adopt(s.hosts...)
+	if got := *h.keptPorts.Load(); !slices.Equal(got, []string{"31001"}) {
+		t.Errorf("the node reports the ports %q, want 31001, so that the managers do not open it to the teams of other nodes", got)
+	}
 	ofEveryNode, ofOne := []string{"10.99.0.12:8080", "[fd99::12]:8080"}, []string{"10.99.0.12:31001", "[fd99::12]:31001"}
 	both := slices.Concat(ofEveryNode, ofOne)
 	expectServer(t, s.shop[0].kernel, "bank", ofEveryNode...)
 	expectClosed(t, s.shop[0], ofOne...)
 	expectClosed(t, s.shop[1], append(both, gateway+":8080", gateway+":31001", "10.99.0.11:8080", "[fd99::11]:8080")...)
-	expectServer(t, s.proxy[0].kernel, "sshd", ofEveryNode...)
-	for _, from := range []*netns.Namespace{h.wire.Outside, h.kernel, s.proxy[1].kernel} {
+	for _, from := range []*netns.Namespace{h.wire.Outside, h.kernel, s.proxy[1].kernel, s.hosts[0].kernel, s.proxy[0].kernel} {
 		expectServer(t, from, "sshd", both...)
-	}
-	out, err := h.manager.Check(t.Context(), &localv1.CheckNetworkRequest{})
-	closed := slices.DeleteFunc(slices.Clone(out.GetFaults()), func(f string) bool { return !strings.Contains(f, "the other nodes cannot reach this process") })
-	if len(closed) != 1 || !strings.Contains(closed[0], "31001/tcp") {
-		t.Errorf("faults %q, %v; want that only the port in mode host is closed to the other nodes", out.GetFaults(), err)
 	}
 }
 

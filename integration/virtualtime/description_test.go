@@ -31,7 +31,7 @@ func oldDescription() *modelv1.NodeDescription {
 		Resources:    &modelv1.Resources{NanoCpus: 1, MemoryBytes: 1, Generic: map[string]int64{"fpga": 1}},
 		EngineLabels: map[string]string{"disk": "SSD"}, Devices: []string{"/dev/fuse"}, Volumes: map[string][]byte{"db": slices.Repeat([]byte{9}, 16)},
 		Trusts: slices.Repeat([]byte{4}, 32), WireguardKey: slices.Repeat([]byte{5}, 32), WireguardNextKey: slices.Repeat([]byte{6}, 32), History: slices.Repeat([]byte{7}, 16),
-		FeatureLevel: 1, Routes: []string{"10.8.0.0/16"}, NetworkFault: "no nftables", Fips: true, VolumesUnknown: true,
+		FeatureLevel: 1, Routes: []string{"10.8.0.0/16"}, KeptPorts: []string{"31001/udp"}, NetworkFault: "no nftables", Fips: true, VolumesUnknown: true,
 		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed", Addresses: []string{"10.0.0.97"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
 	}

@@ -39,7 +39,7 @@ type aggregator struct {
 	leases        *leases
 	exclusive     *exclusive.Leases
 	descriptions  map[id.ID]*modelv1.NodeDescription
-	withheld      map[id.ID]*modelv1.NodeDescription // see storable
+	withheld      map[id.ID]withheldDescription // see storable
 	keys          nextKeys
 	reportBatches []*reportBatch // batches of reports, oldest first; all but the last are full
 	lastCommit    time.Time      // start of the last commit
@@ -75,7 +75,7 @@ func newAggregator(cfg Config) *aggregator {
 		exclusive:         exclusive.New(leaseTick, snap.Cluster(), snap.Nodes()),
 		term:              cfg.Raft.Term(),
 		descriptions:      make(map[id.ID]*modelv1.NodeDescription),
-		withheld:          make(map[id.ID]*modelv1.NodeDescription),
+		withheld:          make(map[id.ID]withheldDescription),
 		relayConns:        make(map[*relayConn]struct{}),
 		bySession:         make(map[id.ID]*relayConn),
 		wake:              make(chan struct{}, 1),

@@ -26,10 +26,13 @@ const (
 	// maxVolumes is the number of pinned volumes that a node can have, see package agent/volume.
 	maxVolumes = 1000
 	maxBoot    = 64
+	maxPort    = 16
 	// maxRoutes is the number of routes that a node reports, see agent/network/router.
 	maxRoutes = 64
 	// maxAddresses is the number of addresses that managers keep for a node. They drop the others.
 	maxAddresses = 64
+	// maxKeptPorts is the number of kept ports that managers store for a node.
+	maxKeptPorts = 1000
 	// maxReports is more than an agent sends in one message.
 	maxReports = 5000
 )
@@ -90,6 +93,9 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
 		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
 		Addresses: sanitizeAddresses(d.GetAddresses()), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason), Selinux: d.GetSelinux(),
+	}
+	for _, port := range d.GetKeptPorts()[:min(maxKeptPorts, len(d.GetKeptPorts()))] {
+		out.KeptPorts = append(out.KeptPorts, rpc.OneLine(port, maxPort))
 	}
 	for _, s := range d.GetDockerSockets()[:min(maxSockets, len(d.GetDockerSockets()))] {
 		out.DockerSockets = append(out.DockerSockets, &modelv1.DockerSocket{Path: rpc.OneLine(s.GetPath(), maxName), Role: s.GetRole()})

@@ -46,28 +46,35 @@ func (w *assignedWork) followTeams(snap *store.Snapshot, a *dispatchv1.Assignmen
 // whole one for addWithheld.
 func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.NodeDescription) *modelv1.NodeDescription {
 	delete(agg.withheld, node)
-	if snap.FeatureLevel() >= featurelevel.Fourth || desc == nil {
+	if snap.FeatureLevel() >= featurelevel.Fifth || desc == nil {
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
+	known.KeptPorts = nil
+	if snap.FeatureLevel() < featurelevel.Fourth {
+		known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
+	}
 	if !proto.Equal(known, desc) {
-		agg.withheld[node] = desc
+		agg.withheld[node] = withheldDescription{desc, snap.FeatureLevel()}
 	}
 	return known
 }
 
-// addWithheld queues the whole descriptions after the feature level has risen, because an agent sends its own only after
+// A withheldDescription has fields that the swarm could not store at a feature level.
+type withheldDescription struct {
+	whole *modelv1.NodeDescription
+	level uint32
+}
+
+// addWithheld queues these descriptions again after the feature level has risen, because an agent sends its own only after
 // a change.
 func (agg *aggregator) addWithheld(snap *store.Snapshot) {
-	if len(agg.withheld) == 0 || snap.FeatureLevel() < featurelevel.Fourth {
-		return
-	}
-	for node, desc := range agg.withheld {
-		if snap.Node(node) != nil {
-			agg.descriptions[node] = desc
+	for node, w := range agg.withheld {
+		if snap.Node(node) == nil {
+			delete(agg.withheld, node)
+		} else if snap.FeatureLevel() > w.level {
+			agg.descriptions[node] = agg.storable(snap, node, w.whole)
+			notify(agg.wake)
 		}
 	}
-	clear(agg.withheld)
-	notify(agg.wake)
 }

@@ -45,17 +45,22 @@ func TestAssignmentsFollowTheTeamAndHaveOnlyWhatTheNodeNeeds(t *testing.T) {
 	check("the removal of a team", nil)
 }
 
-func TestTheAddressesOfANodeAreStoredWhenTheSwarmReachesLevelFour(t *testing.T) {
+func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T) {
 	t.Parallel()
 	r := newReplica(t)
 	agg := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
-	reported := sanitizeDescription(&modelv1.NodeDescription{Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}})
-	if got := agg.storable(r.Snapshot(), nodeN(1), reported).GetAddresses(); len(got) > 0 {
-		t.Errorf("below level 4, the leader writes the addresses %q", got)
+	reported := sanitizeDescription(&modelv1.NodeDescription{Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"}})
+	check := func(level uint32, d *modelv1.NodeDescription, want ...string) {
+		if got := slices.Concat(d.GetAddresses(), d.GetKeptPorts()); !slices.Equal(got, want) {
+			t.Errorf("at level %d, the leader writes %q, want %q", level, got, want)
+		}
 	}
-	r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
-	agg.applySettings(r.Snapshot())
-	if got := agg.descriptions[nodeN(1)].GetAddresses(); !slices.Equal(got, []string{"fd99::1"}) {
-		t.Errorf("at level 4, the leader writes the addresses %q, want fd99::1", got)
+	raise := func(level uint32, want ...string) {
+		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+		agg.applySettings(r.Snapshot())
+		check(level, agg.descriptions[nodeN(1)], want...)
 	}
+	check(r.Snapshot().FeatureLevel(), agg.storable(r.Snapshot(), nodeN(1), reported))
+	raise(featurelevel.Fourth, "fd99::1")
+	raise(featurelevel.Fifth, "fd99::1", "65535/udp")
 }

@@ -62,13 +62,12 @@ type Listener struct {
 	Process string // its name and id; empty if they are not known
 	Port    state.NodePort
 	Keeps   bool // the process gets the connections, because the port is that of a team
-	Closed  bool // the host refuses the other nodes at the port
 }
 
 // String returns the fault in one sentence.
 func (l Listener) String() string {
 	if l.Keeps {
-		return hostfault.KeptPort{Port: fmt.Sprintf("%d/%s", l.Port.Number, l.Port.Protocol), Closed: l.Closed}.Sentence(cmp.Or(l.Process, "a process"))
+		return hostfault.KeptPort{Port: fmt.Sprintf("%d/%s", l.Port.Number, l.Port.Protocol)}.Sentence(cmp.Or(l.Process, "a process"))
 	}
 	return fmt.Sprintf("%s of this host listens on port %d/%s, but containers get the connections, because a service publishes the port: let one of them use another port",
 		cmp.Or(l.Process, "a process"), l.Port.Number, l.Port.Protocol)

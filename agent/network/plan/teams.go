@@ -105,9 +105,6 @@ func (p Plans) addHosts(s *state.State, u Underlay) {
 		for _, a := range h.Addresses {
 			r := p.routerFor(a)
 			r.Elements[Element{"hosts", a.String()}] = ""
-			if len(u.Listeners) > 0 {
-				p.hostFor(a).addIfLoaded(Element{"nodes", a.String()})
-			}
 			for _, port := range h.Ports {
 				r.Elements[Element{"host_ports", fmt.Sprintf("%s . %s", a, port.NodePort)}] = ""
 			}
@@ -121,12 +118,4 @@ func (p Plans) routerFor(a netip.Addr) Ruleset {
 		return p.IPv4.Router
 	}
 	return p.IPv6.Router
-}
-
-// hostFor returns the host's table for the family of an address.
-func (p Plans) hostFor(a netip.Addr) Ruleset {
-	if a.Is4() {
-		return p.IPv4.Host
-	}
-	return p.IPv6.Host
 }

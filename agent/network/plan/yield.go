@@ -24,10 +24,10 @@ const (
 // keptSets contains the host's set for the ports with each bit.
 var keptSets = map[Reach]string{LoopbackAddresses: "kept_loopback_ports", OtherAddresses: "kept_ports"}
 
-// Keeps reports whether the host's table leaves a published port to a process of the host.
-func (r Ruleset) Keeps(port state.NodePort) bool {
-	for _, set := range keptSets {
-		if _, has := r.Elements[Element{set, port.String()}]; has {
+// Keeps reports whether the host's table leaves a published port to a process of the host, at one of the given addresses.
+func (r Ruleset) Keeps(port state.NodePort, at Reach) bool {
+	for bit, set := range keptSets {
+		if _, has := r.Elements[Element{set, port.String()}]; has && at&bit != 0 {
 			return true
 		}
 	}
@@ -40,15 +40,15 @@ func (p Plans) yieldPorts(s *state.State, listeners map[state.NodePort]Reach) {
 	if len(listeners) == 0 {
 		return
 	}
-	for port, ofEveryNode := range s.TeamPorts() {
+	for port := range s.TeamPorts() {
 		if reach := listeners[port]; reach != 0 {
-			p.IPv4.yieldPort(port, reach, ofEveryNode)
-			p.IPv6.yieldPort(port, reach, ofEveryNode)
+			p.IPv4.yieldPort(port, reach)
+			p.IPv6.yieldPort(port, reach)
 		}
 	}
 }
 
-func (o *Objects) yieldPort(port state.NodePort, reach Reach, ofEveryNode bool) {
+func (o *Objects) yieldPort(port state.NodePort, reach Reach) {
 	key := port.String()
 	for bit, set := range keptSets {
 		if reach&bit != 0 {
@@ -62,9 +62,6 @@ func (o *Objects) yieldPort(port state.NodePort, reach Reach, ofEveryNode bool) 
 	delete(o.Router.Elements, Element{"swarm_ports", key})
 	if port.Protocol == "udp" {
 		delete(o.UDPPorts, port.Number)
-	}
-	if !ofEveryNode {
-		o.Host.addIfLoaded(Element{"closed_ports", key})
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
+	"github.com/skep-project/skep/internal/portspec"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -95,6 +96,21 @@ func (k *kernel) teamPortListeners(s *state.State) (found map[state.NodePort]pla
 		}
 	}
 	return found, nil
+}
+
+// KeptPorts returns the ports in mode host at which other nodes reach a process of the host in place of a team's task, sorted.
+func (r *Router) KeptPorts(s *state.State) (kept []string) {
+	tables := r.hostFirewall.Content()
+	if len(tables) == 0 || len(s.Teams) == 0 {
+		return nil
+	}
+	for port, ofEveryNode := range s.TeamPorts() {
+		if !ofEveryNode && tables[0].Keeps(port, plan.OtherAddresses) { // the table for IPv4 has every port
+			kept = append(kept, portspec.Port{Number: uint32(port.Number), UDP: port.Protocol == "udp"}.String())
+		}
+	}
+	slices.Sort(kept)
+	return kept
 }
 
 func (s socket) reach() plan.Reach {
@@ -194,8 +210,7 @@ func (r *Router) logListener(ctx context.Context, l check.Listener) {
 // listenersOf returns each process that listens on a published port. The keys of both maps are the inodes of sockets.
 func listenersOf(ports map[string]state.NodePort, processes map[string]string, want plan.Ruleset) (all []check.Listener) {
 	for inode, p := range ports {
-		_, closed := want.Elements[plan.Element{Set: "closed_ports", Key: p.String()}]
-		all = append(all, check.Listener{Process: processes[inode], Port: p, Keeps: want.Keeps(p), Closed: closed})
+		all = append(all, check.Listener{Process: processes[inode], Port: p, Keeps: want.Keeps(p, plan.AllAddresses)})
 	}
 	slices.SortFunc(all, func(a, b check.Listener) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.Compact(all) // a process can have a socket for each address

@@ -12,30 +12,24 @@ import (
 const (
 	listens  = " of this host listens on port "
 	keeps    = ", and gets connections in place of the team that publishes the port"
-	closed   = "; the other nodes cannot reach this process, because the team uses mode=host"
 	fullDisk = ": its disk is too full for the log of the swarm"
 )
 
 // A KeptPort is a published port of a team whose connections a process of the host gets.
 type KeptPort struct {
-	Port   string // for example "8080/tcp"
-	Closed bool   // the host refuses the other nodes at this port
+	Port string // for example "8080/tcp"
 }
 
 // Sentence returns the fault. process is its subject.
 func (p KeptPort) Sentence(process string) string {
-	effect := keeps
-	if p.Closed {
-		effect += closed
-	}
-	return fmt.Sprintf("%s%s%s%s: let one of them use another port", process, listens, p.Port, effect)
+	return fmt.Sprintf("%s%s%s%s: let one of them use another port", process, listens, p.Port, keeps)
 }
 
 // ParseKeptPort reads a result of [KeptPort.Sentence]. It returns false for other faults.
 func ParseKeptPort(fault string) (KeptPort, bool) {
 	_, rest, _ := strings.Cut(fault, listens)
-	port, rest, found := strings.Cut(rest, keeps)
-	return KeptPort{Port: port, Closed: strings.HasPrefix(rest, closed)}, found
+	port, _, found := strings.Cut(rest, keeps)
+	return KeptPort{Port: port}, found
 }
 
 // FullDisk returns the cause for a manager that has no space for changes.

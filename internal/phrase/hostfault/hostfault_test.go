@@ -4,7 +4,7 @@ import "testing"
 
 func TestEachFaultIsRecognisedOnlyByItsReader(t *testing.T) {
 	t.Parallel()
-	for _, want := range []KeptPort{{"22/tcp", true}, {"53/udp", false}} {
+	for _, want := range []KeptPort{{"22/tcp"}, {"53/udp"}} {
 		text := want.Sentence("process sshd (7)")
 		if got, ok := ParseKeptPort(text); got != want || !ok || IsFullDisk(text) {
 			t.Errorf("%q: got %v, %v; want only %v", text, got, ok, want)

@@ -59,8 +59,5 @@ func (e *explainer) keptPort(service string, node id.ID, p hostfault.KeptPort) {
 		"a process of the host listens on it, and gets the connections to its addresses: publish another port",
 		"an admin sees the process with: ctl explain " + e.nodeRef(node),
 	}
-	if p.Closed {
-		evidence = append(evidence, "the other nodes cannot reach that process while the service has the port with mode=host")
-	}
 	e.add(rankDegraded, fmt.Sprintf("%s: port %s is not available on node %s", service, p.Port, e.nodeName(node)), "ctl service inspect --pretty "+service, evidence...)
 }

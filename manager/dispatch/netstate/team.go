@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/store"
@@ -81,6 +82,9 @@ func networkHost(snap *store.Snapshot, node id.ID) proto.Message {
 			m.Ports = append(m.Ports, snap.Revision(t.Service, t.Revision).GetTemplate().GetHostPorts()...)
 		}
 	}
+	m.Ports = slices.DeleteFunc(m.Ports, func(p *modelv1.PublishedPort) bool {
+		return slices.Contains(n.GetDescription().GetKeptPorts(), portspec.Of(p).String())
+	})
 	return m
 }
 

@@ -95,7 +95,17 @@ func TestOnlyANodeWithATaskOfATeamLearnsTheTeamAndAllHosts(t *testing.T) {
 	seen.GetNodeObservation().Description.Addresses = []string{"fd99::3", "10.9.0.3"}
 	c.Must(clustertest.PutNode(3), seen, report(102, 2, taskstate.Running))
 	check("with a port and a node without a number", "[10.9.0.1] 0, [10.9.0.2] 1, [10.9.0.3 192.0.2.3 fd99::3] 0, team 9100")
-	c.Must(clustertest.Delete(store.KindNode, 3), report(102, 2, taskstate.Failed))
+	c.Must(clustertest.Delete(store.KindNode, 3))
+	keep := func(port string) {
+		seen := clustertest.SeeNode(2, "10.9.0.2", "10.9.0.2:4000")
+		seen.GetNodeObservation().Description.KeptPorts = []string{port}
+		c.Must(seen)
+	}
+	keep("443")
+	check("while a process of the host has the port", "[10.9.0.1] 0, [10.9.0.2] 0, team 9100")
+	keep("443/udp")
+	check("while it has that of the other protocol", "[10.9.0.1] 0, [10.9.0.2] 1, team 9100")
+	c.Must(report(102, 2, taskstate.Failed))
 	check("without them", "[10.9.0.1] 0, [10.9.0.2] 0, team 9100")
 	c.PutTeam(80, "service0", "node-port=9200")
 	check("with another allowance", "[10.9.0.1] 0, [10.9.0.2] 0, team 9200")

@@ -4186,7 +4186,10 @@ type NodeDescription struct {
 	// The sockets at which the daemon serves Docker's API. At most 64. Written from feature level 4.
 	DockerSockets []*DockerSocket `protobuf:"bytes,30,rep,name=docker_sockets,json=dockerSockets,proto3" json:"docker_sockets,omitempty"`
 	// The host has SELinux, which does not confine the containers. Written from feature level 4.
-	Selinux       bool `protobuf:"varint,31,opt,name=selinux,proto3" json:"selinux,omitempty"`
+	Selinux bool `protobuf:"varint,31,opt,name=selinux,proto3" json:"selinux,omitempty"`
+	// Ports in mode host that a process of the host has kept although a team publishes them, for example "8080" or "53/udp".
+	// The containers of teams do not reach them. At most 1000. Written from feature level 5.
+	KeptPorts     []string `protobuf:"bytes,32,rep,name=kept_ports,json=keptPorts,proto3" json:"kept_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4401,6 +4404,13 @@ func (x *NodeDescription) GetSelinux() bool {
 		return x.Selinux
 	}
 	return false
+}
+
+func (x *NodeDescription) GetKeptPorts() []string {
+	if x != nil {
+		return x.KeptPorts
+	}
+	return nil
 }
 
 // A DockerSocket gives its role to every program that can open it.
@@ -8727,7 +8737,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\t\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -8755,7 +8765,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\taddresses\x18\x1c \x03(\tR\taddresses\x12!\n" +
 	"\fuserns_fault\x18\x1d \x01(\tR\vusernsFault\x12B\n" +
 	"\x0edocker_sockets\x18\x1e \x03(\v2\x1b.skep.model.v1.DockerSocketR\rdockerSockets\x12\x18\n" +
-	"\aselinux\x18\x1f \x01(\bR\aselinux\x1a?\n" +
+	"\aselinux\x18\x1f \x01(\bR\aselinux\x12\x1d\n" +
+	"\n" +
+	"kept_ports\x18  \x03(\tR\tkeptPorts\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
