@@ -151,6 +151,18 @@ func (c Constraint) Equal(other Constraint) bool {
 	return c == other
 }
 
+// Contradicts reports whether no node can satisfy both constraints. It does not judge addresses and platforms, which have
+// several spellings.
+func (c Constraint) Contradicts(other Constraint) bool {
+	switch {
+	case c.Key != other.Key, c.Attribute == IP, c.Attribute == OS, c.Attribute == Architecture:
+		return false
+	case strings.EqualFold(c.Value, other.Value):
+		return c.Negated != other.Negated
+	}
+	return c.Negated == other.Negated && (!c.Negated || c.Attribute == Role) // there are only two roles
+}
+
 // OfTeam returns c with a text that names the team whose constraint it is.
 func (c Constraint) OfTeam(name string) Constraint {
 	c.text += " of team " + name

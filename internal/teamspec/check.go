@@ -21,6 +21,8 @@ type Check struct {
 	networkName func(id []byte) string
 
 	violations []violation
+	// advice has the settings that are allowed, but with which no task would run. A refusal names them too.
+	advice []Part
 	// needed has the values in the flags for limits.
 	needed map[string]int64
 }
@@ -169,6 +171,9 @@ func (c *Check) Parts() (parts []Part) {
 	}
 	if allowable.Failed() {
 		parts = slices.Insert(parts, 0, Part{Text: allowable.Text(), Hint: allowable.Hint()})
+	}
+	if c.Failed() {
+		parts = append(parts, c.advice...)
 	}
 	return parts
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -62,7 +63,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	},
 	"Resources":         {free: "nano_cpus memory_bytes", checked: "generic", check: with((*Check).reservations)},
 	"Limits":            {free: "nano_cpus memory_bytes swappiness", checked: "pids", refused: "swap_bytes", check: with((*Check).processes)},
-	"Placement":         {free: "constraints max_replicas_per_node spread platforms"},
+	"Placement":         {free: "max_replicas_per_node spread platforms", checked: "constraints", check: with((*Check).placement)},
 	"NetworkMembership": {free: "aliases", checked: "network", check: with((*Check).membership)},
 	"FileReference":     {free: "file name target uid gid mode template"},
 	"ServiceIdentity":   {free: "uid gid mode signal command tokens", checked: "expiry", check: with((*Check).identity)},
@@ -158,6 +159,21 @@ func (c *Check) template(t *modelv1.TaskTemplate) {
 	}
 	for _, r := range t.GetConfigs() {
 		c.File("config", r.GetName())
+	}
+}
+
+func (c *Check) placement(p *modelv1.Placement) {
+	for _, ofTeam := range c.team.GetConstraints() {
+		required, _ := constraint.Parse(ofTeam) // Complete has checked it
+		for _, text := range p.GetConstraints() {
+			if own, err := constraint.Parse(text); err == nil && own.Contradicts(required) {
+				c.advice = append(c.advice, Part{
+					Text: fmt.Sprintf("no node satisfies both %s and %s", shown(text), required.OfTeam(c.team.GetName())),
+					Hint: "change or remove this constraint", Keys: at("deploy.placement.constraints"),
+				})
+				return
+			}
+		}
 	}
 }
 
