@@ -288,6 +288,14 @@ func (agg *aggregator) handle(c *relayConn, req *dispatchv1.RelayRequest) error 
 	return nil
 }
 
+// queueDescription lets the next commit write the description of a node.
+func (agg *aggregator) queueDescription(node id.ID, desc *modelv1.NodeDescription) {
+	agg.descriptions[node] = desc
+	if ls := agg.leases.nodes[node]; ls != nil {
+		ls.description = desc
+	}
+}
+
 func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now time.Time) error {
 	node, err := id.FromBytes(l.GetNode())
 	if err != nil {
@@ -324,11 +332,10 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
 		snap := agg.cfg.Store.Snapshot()
 		desc = agg.storable(snap, node, desc)
-		n := snap.Node(node)
-		if _, written := agg.leases.dirty[node]; written || snap.AwaitsVolumes(n) || !proto.Equal(desc, n.GetDescription()) {
-			agg.descriptions[node] = desc
-		} else {
-			delete(agg.descriptions, node)
+		n, ls := snap.Node(node), agg.leases.nodes[node]
+		changed := !proto.Equal(desc, n.GetDescription()) || ls.description != nil && !proto.Equal(desc, ls.description)
+		if _, written := agg.leases.dirty[node]; written || changed || snap.AwaitsVolumes(n) {
+			agg.queueDescription(node, desc)
 		}
 	}
 	if r.ended {

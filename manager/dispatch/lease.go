@@ -67,6 +67,8 @@ type lease struct {
 	node   id.ID
 	status *modelv1.NodeStatus // as committed, or as the next commit writes it
 	state  modelv1.NodeState   // the state in status
+	// description is the newest one that this leader has queued. A commit can still be writing it.
+	description *modelv1.NodeDescription
 	// live is true while the newest session is open.
 	live bool
 	// lastHeartbeat is the tick of the newest message. allowedTicks is the number of ticks for which

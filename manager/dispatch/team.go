@@ -73,7 +73,7 @@ func (agg *aggregator) addWithheld(snap *store.Snapshot) {
 		if snap.Node(node) == nil {
 			delete(agg.withheld, node)
 		} else if snap.FeatureLevel() > w.level {
-			agg.descriptions[node] = agg.storable(snap, node, w.whole)
+			agg.queueDescription(node, agg.storable(snap, node, w.whole))
 			notify(agg.wake)
 		}
 	}

@@ -77,6 +77,9 @@ func networkHost(snap *store.Snapshot, node id.ID) proto.Message {
 		return nil
 	}
 	m := &dispatchv1.NetworkHost{Node: n.GetId(), Addresses: addressesOf(n)}
+	if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN { // it cannot report who has its ports now
+		return m
+	}
 	for t := range snap.TasksByNode(node) {
 		if t.Observed == taskstate.Running && len(t.Attachments) > 0 { // until then, the port can lead to a process of the host
 			m.Ports = append(m.Ports, snap.Revision(t.Service, t.Revision).GetTemplate().GetHostPorts()...)

@@ -128,3 +128,21 @@ func TestWithheldNamesResolveOnlyInTheNetworksOfTheFormerTeam(t *testing.T) {
 		t.Errorf("got the names %s, want %s", got, want)
 	}
 }
+
+// A node that is down cannot report that a process of its host has the port now.
+func TestTheHostPortOfAReplacedTaskOnALostNodeIsClosedToTeams(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t.Fatalf, 2, 2, 1)
+	proxy := putAliases(51, 1)
+	proxy.GetPutRevision().Template.HostPorts = clustertest.PublishedPorts(443)
+	c.Must(proxy, clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 51, 2, 70), report(102, 2, taskstate.Running))
+	c.PutTeam(80, "service0", "node-port=9100")
+	c.PutTeam(81, "service1", "node-port=9100")
+	own := follow(t, New(c.Store), 1, featurelevel.Fifth)
+	lost := clustertest.SeeNode(2, "10.9.0.2", "10.9.0.2:4000")
+	lost.GetNodeObservation().Status.State = modelv1.NodeState_NODE_STATE_DOWN
+	c.Must(lost, stopTask(102))
+	if got, want := teamsAndHosts(own()), "[10.9.0.1] 0, [10.9.0.2] 0, team 9100"; got != want {
+		t.Errorf("the node has %q, want %q", got, want)
+	}
+}
