@@ -34,6 +34,8 @@ type Task struct {
 	Interrupted bool
 	// MayRun is true for a task of an exclusive service that has not ended, until the leases of its node have.
 	MayRun bool
+	// Withdrawn is true if the task must not start on its node, because the pin that it was placed for has ended.
+	Withdrawn bool
 
 	inferred bool // the store has no role and no memory
 	class    taskClass
@@ -106,6 +108,8 @@ func (p *planner) classify(t *Task) (taskClass, string) {
 		return stopping, ""
 	case fault != "":
 		return evicted, fault + ": its successor starts when its container has surely ended"
+	case t.Withdrawn:
+		return evicted, "its volume was unpinned before it started"
 	}
 	why := p.leaveReason(t, n)
 	if why != "" && !p.lingers(t, n) {

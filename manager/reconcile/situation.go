@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -44,6 +45,9 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	tasks := slices.Grow(sp.buffers.planned[:0], len(sp.tasks))
 	for _, t := range sp.tasks {
 		tasks = append(tasks, sp.planTask(t))
+		if t.Run != 0 && t.Observed < taskstate.Starting { // its node does not check a pin that has ended
+			tasks[len(tasks)-1].Withdrawn = sp.awaitedPin(t.Revision, t.Slot) != ""
+		}
 	}
 	sp.buffers.planned = tasks
 	target := revision{sp.id, sp.service.GetTarget()}

@@ -42,7 +42,13 @@ func (sp *servicePlanner) recordRequiredPins(svc *modelv1.Service) *modelv1.Serv
 			sp.addRequiredPins(pins, m)
 		}
 	}
-	if maps.EqualFunc(pins, svc.GetJob().GetRequiredPins(), bytes.Equal) {
+	former := svc.GetJob().GetRequiredPins() // an open run, a rollback or a later scale can need them again
+	for _, name := range slices.Sorted(maps.Keys(former)) {
+		if pins[name] == nil && len(pins) < 2*maxRequiredSlots {
+			pins[name] = former[name]
+		}
+	}
+	if maps.EqualFunc(pins, former, bytes.Equal) {
 		return svc
 	}
 	svc = proto.CloneOf(svc)

@@ -178,7 +178,7 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 func waitingJobWarnings(snap *store.Snapshot, name string) []string {
 	var jobs []string
 	for svc := range snap.Services() {
-		if !svc.GetRemoving() && reconcile.RequiresPin(svc, name) {
+		if reconcile.RequiresPin(svc, name) && mayMount(snap, idOf(svc.GetId()), name) {
 			jobs = append(jobs, svc.GetSpec().GetName())
 		}
 	}
