@@ -128,6 +128,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		return nil, errors.Join(err, mem.runtime.Close())
 	}
 	mem.agent.SetTrustDigest(trusts[:])
+	mem.agent.SetKeptPorts(mem.network.KeptPorts())
 	mem.wireguardKey = network.PublicKey(key)
 	mem.reportWireGuardKeys()
 	mem.renewer, err = client.NewRenewer(client.RenewerConfig{

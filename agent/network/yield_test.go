@@ -110,6 +110,11 @@ func TestATeamReachesNoProcessOfAHostByPublishingItsPort(t *testing.T) {
 	if got := *h.keptPorts.Load(); !slices.Equal(got, []string{"31001"}) {
 		t.Errorf("the node reports the ports %q, want 31001, so that the managers do not open it to the teams of other nodes", got)
 	}
+	next, err := New(h.manager.cfg)
+	must(t, err)
+	if got := next.KeptPorts(); !slices.Equal(got, []string{"31001"}) {
+		t.Errorf("the next daemon begins with the ports %q, want 31001", got)
+	}
 	ofEveryNode, ofOne := []string{"10.99.0.12:8080", "[fd99::12]:8080"}, []string{"10.99.0.12:31001", "[fd99::12]:31001"}
 	both := slices.Concat(ofEveryNode, ofOne)
 	expectServer(t, s.shop[0].kernel, "bank", ofEveryNode...)

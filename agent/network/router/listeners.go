@@ -99,10 +99,11 @@ func (k *kernel) teamPortListeners(s *state.State) (found map[state.NodePort]pla
 }
 
 // KeptPorts returns the ports in mode host at which other nodes reach a process of the host in place of a team's task, sorted.
-func (r *Router) KeptPorts(s *state.State) (kept []string) {
+// They are not known after a failed change of the host's rules.
+func (r *Router) KeptPorts(s *state.State) (kept []string, known bool) {
 	tables := r.hostFirewall.Content()
 	if len(tables) == 0 || len(s.Teams) == 0 {
-		return nil
+		return nil, len(s.Teams) == 0
 	}
 	for port, ofEveryNode := range s.TeamPorts() {
 		if !ofEveryNode && tables[0].Keeps(port, plan.OtherAddresses) { // the table for IPv4 has every port
@@ -110,7 +111,7 @@ func (r *Router) KeptPorts(s *state.State) (kept []string) {
 		}
 	}
 	slices.Sort(kept)
-	return kept
+	return kept, true
 }
 
 func (s socket) reach() plan.Reach {

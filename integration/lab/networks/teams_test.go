@@ -50,6 +50,8 @@ func TestNodesSeparateTheContainersOfTeams(t *testing.T) {
 	s.Must("m1", "ctl cp /tmp/index.html shop_tmp.1:/scratch/ && ctl cp shop_tmp.1:/scratch/index.html /tmp/back && cat /tmp/back", "of-the-host")
 	s.MustExit("m1", "truncate -s 32M /tmp/large && ctl cp /tmp/large shop_tmp.1:/scratch/", 1, "memory limit of the task")
 
+	s.hostPortStaysWithItsProcess(shop, proxy)
+
 	// The node has a volume of the team that the managers have not checked.
 	s.Must("m1", "ctl volume create --node w1 --opt type=none --opt o=bind --opt device=/tmp old")
 	s.Must("w1", "cd /var/lib/skep/volumes && mv old shop_old")
@@ -68,6 +70,34 @@ func TestNodesSeparateTheContainersOfTeams(t *testing.T) {
 	}
 	s.Until("w1", nft+"list set ip skep hosts", "10.98.0.2") // from the journal
 	s.connects(shop, syscall.ECONNREFUSED, bank.at("8080"))
+}
+
+// hostPortStaysWithItsProcess lets a team publish the port of a process of w2 in mode host. Both clients run on w1.
+func (s *swarm) hostPortStaysWithItsProcess(ofTeam, other container) {
+	s.Must("w2", "busybox httpd -p 0.0.0.0:30081 -h /tmp")
+	kept, reached := s.port("w2", "30081"), make(chan bool, 1)
+	ctx, stop := context.WithCancel(s.Ctx)
+	defer stop()
+	go func() {
+		reached <- cluster.Until(ctx, waitLimit, func(context.Context) error {
+			c, err := ofTeam.dial(net.Dialer{}, kept)
+			if err == nil {
+				c.Close()
+			}
+			return err
+		}) == nil
+	}()
+	s.Must("m1", create+"bank_edge --limit-memory 16M -p mode=host,published=30081,target=8080 -p mode=host,published=30082,target=8080"+
+		" --constraint node.hostname==w2 --stop-grace-period 1s alpine httpd -f -p 0.0.0.0:8080")
+	s.connects(ofTeam, nil, s.port("w2", "30082"))
+	s.connects(other, nil, kept)
+	if err := errors.Join(s.Hosts["w2"].StopDaemon(s.Ctx), s.Hosts["w2"].StartDaemon(s.Ctx)); err != nil {
+		s.Fatal(err)
+	}
+	s.Until("m1", "ctl explain bank_edge || true", "port 30081/tcp is not available")
+	if stop(); <-reached {
+		s.Error("the container of a team has reached the process")
+	}
 }
 
 var errNoName = errors.New("the name does not resolve")
