@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -22,11 +23,11 @@ func RequiresPin(job *modelv1.Service, volume string) bool {
 	return found
 }
 
-// lacksData reports whether the job is bound to other data than the volume with the name has now. A service with the option pin
+// LacksData reports whether the job is bound to other data than the volume with the name has now. A service with the option pin
 // sets the next pin by itself, on an empty volume, so only an operator can change the data of a job.
-func (sp *servicePlanner) lacksData(name string) bool {
-	required, bound := sp.service.GetJob().GetRequiredPins()[name]
-	v := sp.snap.VolumeByName(name)
+func LacksData(snap *store.Snapshot, job *modelv1.Service, name string) bool {
+	required, bound := job.GetJob().GetRequiredPins()[name]
+	v := snap.VolumeByName(name)
 	return bound && !bytes.Equal(v.GetId(), required) && !v.GetConfirmed()
 }
 
@@ -75,7 +76,7 @@ func (sp *servicePlanner) addRequiredPins(pins map[string][]byte, m *modelv1.Mou
 		}
 		v := sp.snap.VolumeByName(name)
 		switch {
-		case sp.lacksData(name):
+		case LacksData(sp.snap, sp.service, name):
 			pins[name] = sp.service.GetJob().GetRequiredPins()[name]
 		case v != nil && (volumespec.IsPinned(m) || slices.Contains(sp.followed(sp.service.GetTarget(), slot), v)):
 			pins[name] = v.GetId()
@@ -88,10 +89,29 @@ func (sp *servicePlanner) awaitedPin(number, slot uint64) string {
 	if len(sp.service.GetJob().GetRequiredPins()) == 0 {
 		return ""
 	}
-	for _, m := range sp.template(number).GetContainer().GetMounts() {
-		name, err := placeholder.VolumeName(m, sp.service, slot)
-		if err == nil && sp.lacksData(name) {
-			return fmt.Sprintf("volume %s was unpinned, and could be empty; when it has its data, confirm that with: %s", name, phrase.PinCommand(name))
+	if name := lackedVolume(sp.snap, sp.service, sp.template(number), slot); name != "" {
+		return fmt.Sprintf("volume %s was unpinned, and could be empty; when it has its data, confirm that with: %s", name, phrase.PinCommand(name))
+	}
+	return ""
+}
+
+// AwaitedVolume returns a volume for whose data the next run of a job would wait, or "". t is the template of that run.
+func AwaitedVolume(snap *store.Snapshot, job *modelv1.Service, t *modelv1.TaskTemplate) string {
+	if len(job.GetJob().GetRequiredPins()) == 0 {
+		return ""
+	}
+	for slot := range min(job.GetSpec().GetReplicatedJob().GetCompletions(), maxRequiredSlots) {
+		if name := lackedVolume(snap, job, t, slot+1); name != "" {
+			return name
+		}
+	}
+	return ""
+}
+
+func lackedVolume(snap *store.Snapshot, job *modelv1.Service, t *modelv1.TaskTemplate, slot uint64) string {
+	for _, m := range t.GetContainer().GetMounts() {
+		if name, err := placeholder.VolumeName(m, job, slot); err == nil && LacksData(snap, job, name) {
+			return name
 		}
 	}
 	return ""

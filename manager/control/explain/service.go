@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/calendar"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -52,6 +53,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	e.update(svc, tasks)
 	e.job(svc)
+	e.awaitedVolume(svc, tasks)
 	e.completedDespiteFaults(tasks)
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
 		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
@@ -61,6 +63,17 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.ownVolumes(svc, tasks)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
+}
+
+// awaitedVolume adds that the next run of a scheduled job will wait for its data. During a run, its tasks have that reason.
+func (e *explainer) awaitedVolume(svc *modelv1.Service, tasks []*store.Task) {
+	if svc.GetSpec().GetSchedule() == nil || slices.ContainsFunc(tasks, (*store.Task).HoldsReplica) {
+		return
+	}
+	if name := reconcile.AwaitedVolume(e.snap, svc, e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()); name != "" {
+		e.add(rankFailing, fmt.Sprintf("%s: its next run will wait, because volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
+			phrase.PinCommand(name), "restore the data first, then confirm it on the node that ctl volume ls shows")
+	}
 }
 
 // places returns "web.1 on dev01" for each of the first tasks.

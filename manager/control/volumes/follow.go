@@ -174,14 +174,32 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
 }
 
-// waitingJobWarnings returns a warning if jobs will wait for the next pin of a volume.
-func waitingJobWarnings(snap *store.Snapshot, name string) []string {
-	var jobs []string
+// boundJobs returns the names of the jobs that are bound to the data of a volume, and of those among them that wait for it.
+func boundJobs(snap *store.Snapshot, name string) (all, waiting []string) {
 	for svc := range snap.Services() {
-		if reconcile.RequiresPin(svc, name) && mayMount(snap, idOf(svc.GetId()), name) {
-			jobs = append(jobs, svc.GetSpec().GetName())
+		if !reconcile.RequiresPin(svc, name) || !mayMount(snap, idOf(svc.GetId()), name) {
+			continue
+		}
+		if all = append(all, svc.GetSpec().GetName()); reconcile.LacksData(snap, svc, name) {
+			waiting = append(waiting, svc.GetSpec().GetName())
 		}
 	}
+	return all, waiting
+}
+
+// continuingJobWarnings returns a warning if a new pin ends the wait of jobs. snap does not have the pin yet.
+func continuingJobWarnings(snap *store.Snapshot, name string, n *modelv1.Node) []string {
+	_, jobs := boundJobs(snap, name)
+	if len(jobs) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("volume %s: the runs of %s continue with the files on node %s; if the data is not there yet, scale to 0 until it is",
+		name, display.ServiceNames(jobs), display.NodeName(n))}
+}
+
+// waitingJobWarnings returns a warning if jobs will wait for the next pin of a volume.
+func waitingJobWarnings(snap *store.Snapshot, name string) []string {
+	jobs, _ := boundJobs(snap, name)
 	if len(jobs) == 0 {
 		return nil
 	}
@@ -197,8 +215,12 @@ func runningUserWarnings(snap *store.Snapshot, v *modelv1.Volume) []string {
 	}
 	for t := range snap.TasksByNode(node) {
 		if t.HoldsReplica() && slices.Contains(t.Volumes, idOf(v.GetId())) {
-			return []string{fmt.Sprintf("volume %s: its node is ready, and task %s uses it; undo this with: ctl volume create --opt pin=true --node %s %[1]s",
-				v.GetName(), display.TaskName(snap, t), display.NodeRefOf(snap, node))}
+			when := ""
+			if jobs, _ := boundJobs(snap, v.GetName()); len(jobs) > 0 {
+				when = "jobs continue with the next pin, so restore missing data first, then "
+			}
+			return []string{fmt.Sprintf("volume %s: its node is ready, and task %s uses it; %sundo this with: ctl volume create --opt pin=true --node %s %[1]s",
+				v.GetName(), display.TaskName(snap, t), when, display.NodeRefOf(snap, node))}
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package volumes_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -72,5 +73,25 @@ func TestABoundJobDoesNotStartATaskThatWasPlacedBeforeTheUnpin(t *testing.T) {
 		w.Settle(swarmtest.Ends(taskstate.Assigned, ""))
 		w.unpin()
 		w.wantPlaces("pending")
+	})
+}
+
+func TestAJobThatWaitsBetweenItsRunsIsNamedUntilItContinues(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		w.Create(pinnedService("postgres", "data"))
+		job.Spec.Schedule = &modelv1.Schedule{Cron: "0 3 * * *"}
+		w.Create(job)
+		w.Settle(nil)
+		if got, want := w.unpin(), "restore missing data first, then undo this"; !strings.Contains(got, want) {
+			w.Errorf("unpin warns %q, want %q", got, want)
+		}
+		w.wantFinding("its next run will wait", "ctl volume create --opt pin=true --node NODE data")
+		for _, want := range []bool{true, false} {
+			resp, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: "dev02", Options: map[string]string{"pin": "true"}})
+			if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || strings.Contains(got, "service db continue with the files on node dev02") != want {
+				w.Errorf("the pin warns %q, %v; want the job in it: %v", got, err, want)
+			}
+		}
 	})
 }

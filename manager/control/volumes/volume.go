@@ -86,7 +86,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		if err := s.pinVolume(ctx, msg, n, resp.GetVolume()); err != nil {
 			return nil, err
 		}
-		warnings = append(warnings, ownVolumeWarnings(s.snapshot(), mount.GetSource())...)
+		warnings = slices.Concat(warnings, ownVolumeWarnings(s.snapshot(), mount.GetSource()), continuingJobWarnings(snap, mount.GetSource(), n))
 	}
 	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
 }
