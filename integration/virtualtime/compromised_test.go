@@ -17,7 +17,13 @@ func (h *host) declareCompromised(who *host, remove bool) *controlv1.CondemnNode
 	h.c.t.Helper()
 	ctx, stop := h.c.within(30 * time.Second)
 	defer stop()
-	resp, err := h.control().CondemnNode(ctx, &controlv1.CondemnNodeRequest{RequestId: requestID(), Ref: who.name, Remove: remove})
+	var resp *controlv1.CondemnNodeResponse
+	var err error
+	req := &controlv1.CondemnNodeRequest{RequestId: requestID(), Ref: who.name, Remove: remove}
+	h.c.until(time.Second, "an answer that ctl does not retry", func() bool {
+		resp, err = h.control().CondemnNode(ctx, req)
+		return !errdefs.IsUnavailable(err)
+	})
 	if err != nil {
 		h.c.t.Fatalf("declare %s compromised at %s: %v", who.name, h.name, err)
 	}

@@ -105,7 +105,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	storage.c = &Core{
 		cfg: cfg, term: hs.GetTerm(), vote: hs.GetVote(), commit: hs.GetCommit(), last: last,
 		conf: proto.CloneOf(conf), applied: cfg.Applied,
-		contact: contact{lastMessage: map[uint64]uint64{}, since: map[uint64]uint64{}, unproven: map[uint64]bool{}, timeout: cfg.ContactTicks},
+		contact: contact{lastMessage: map[uint64]uint64{}, since: map[uint64]uint64{}, cut: map[uint64]uint64{}, unproven: map[uint64]bool{}, timeout: cfg.ContactTicks},
 		reads:   reads{incarnation: cfg.Incarnation},
 	}
 	c := storage.c
@@ -256,6 +256,9 @@ func (c *Core) Applied(a *Apply, changes []Accepted) {
 // ReportUnreachable reports that messages to a member were lost. The member counts as
 // unreachable until its next message.
 func (c *Core) ReportUnreachable(raftID uint64) {
+	if at, ok := c.contact.lastMessage[raftID]; ok {
+		c.contact.cut[raftID] = at
+	}
 	delete(c.contact.lastMessage, raftID)
 	c.raw.ReportUnreachable(raftID)
 }

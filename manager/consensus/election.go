@@ -22,6 +22,7 @@ type contact struct {
 	leader      uint64            // tick of the leader's last message; 0 means never
 	lastMessage map[uint64]uint64 // tick of each member's last message
 	since       map[uint64]uint64 // tick since which each member has sent messages without a gap
+	cut         map[uint64]uint64 // tick of the last message before the stream to a member failed
 	unproven    map[uint64]bool   // voters that this member has promoted, and that have never been steady
 	timeout     int               // ticks for which a message counts as contact
 	leading     uint64            // tick at which this member became the leader
@@ -210,10 +211,10 @@ func (c *Core) activeWithin(peer uint64, timeouts int) bool {
 	return peer == c.cfg.RaftID || ok && c.now-at <= uint64(timeouts*c.cfg.ElectionTicks)
 }
 
-// unjudged reports whether this leader is too new to take a silent member for unreachable: followers send
-// messages only to the leader.
+// unjudged reports whether it is too early to take a silent member for unreachable. Followers send messages only to the leader, which
+// can be new, and the end of a root rotation cuts all streams for a moment.
 func (c *Core) unjudged(peer uint64) bool {
-	return !c.active(peer) && c.now-c.contact.leading <= uint64(c.cfg.ElectionTicks)
+	return !c.active(peer) && c.now-max(c.contact.leading, c.contact.cut[peer]) <= uint64(c.cfg.ElectionTicks)
 }
 
 // InContact reports whether this member is in contact with the quorum (see "Quorum

@@ -66,8 +66,7 @@ type Progress struct {
 	State string
 	// Active is true if the member sent a message within an election timeout.
 	Active bool
-	// Unjudged is true if the member is not active, but the leader has led for less than an election
-	// timeout.
+	// Unjudged is true if the member is not active, but the leader has missed it for less than an election timeout.
 	Unjudged bool
 	// OnTrial is true if the member votes and has not yet been active for 2 s. Changes of other voters wait for that.
 	OnTrial bool

@@ -58,3 +58,19 @@ func TestANewLeaderDoesNotJudgeSilentMembers(t *testing.T) {
 		t.Errorf("an election timeout later the leader sees member 3 as %+v, want it neither active nor unjudged", silent)
 	}
 }
+
+func TestALeaderDoesNotJudgeAMemberWhileItReconnects(t *testing.T) {
+	t.Parallel()
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(100)
+	g.disconnected[3] = true
+	leader := g.leader()
+	for _, want := range []bool{true, false} {
+		leader.ReportUnreachable(3)
+		if got := leader.Status().Progress[3]; got.Active || got.Unjudged != want {
+			t.Errorf("the leader sees member 3 as %+v, want it inactive, and unjudged: %v", got, want)
+		}
+		g.tick(leader.cfg.ElectionTicks + 1)
+	}
+}

@@ -242,7 +242,7 @@ func (s *Server) checkQuorum(raftID uint64, voter bool) error {
 	case managers == 0:
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "it is the last manager of the swarm")
 	case active < remain/2+1 && active+unjudged >= remain/2+1:
-		return rpc.Errorf(errdefs.ErrUnavailable, "the leader was just elected and does not know yet which managers respond")
+		return rpc.Errorf(errdefs.ErrUnavailable, "the leader was just elected or is reconnecting, and does not know yet which managers respond")
 	case active < remain/2+1:
 		what := "managers"
 		if managers < remain {

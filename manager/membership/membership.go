@@ -51,8 +51,7 @@ type Voter struct {
 	// Active is true if the voter responded within an election timeout, and always for
 	// the leader.
 	Active bool
-	// Unjudged is true if the voter is not active, but the leader is so new that the voter may
-	// respond at any moment.
+	// Unjudged is true if the voter is not active, but may respond at any moment, because the leader is new or reconnects.
 	Unjudged bool
 	// OnTrial is true if the voter is new and has not yet been active for 2 s. Only this leader has that information.
 	OnTrial bool
