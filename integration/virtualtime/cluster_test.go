@@ -107,6 +107,7 @@ func (c *cluster) host(name string) *host {
 
 // boot gives the host a new boot id.
 func (h *host) boot() {
+	time.Sleep(time.Millisecond) // virtual; managers compare the time of a boot with that of the reports before it
 	h.boots++
 	text := fmt.Sprintf("%-13.13s-%022d", h.addr, h.boots)
 	if err := os.WriteFile(filepath.Join(h.disk, "boot_id"), []byte(text), 0o600); err != nil {

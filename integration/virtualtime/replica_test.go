@@ -101,9 +101,7 @@ func TestAManagerWhoseStateDiffersKeepsItsLogAndItsVote(t *testing.T) {
 				other.changeLog("right", "wrong")
 				other.start()
 				c.until(time.Minute, "a state that differs", func() bool { return other.hasService("wrong") })
-				if !leader.leads() {
-					t.Fatalf("%s does not lead any more", leader.name)
-				}
+				c.until(time.Second, leader.name+" leads", leader.leads) // of two managers, it can have lost its quorum meanwhile
 
 				member, begin := leader.member(other).GetRaftId(), time.Now()
 				other.compareStates(leader)
