@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -107,17 +108,10 @@ func (h *history) plan() bool {
 			}
 		}
 		for _, u := range plan.Updates {
-			t := h.task(u.Task)
-			if u.Desired == taskstate.Running {
-				t.Role = roleIncumbent
-			}
-			if u.Desired > t.Desired {
-				t.Desired, t.DesiredAt = u.Desired, now
-			}
-			t.Interrupted = (t.Interrupted || u.Interrupted) && (t.Observed != taskstate.Running || !t.wanted())
+			applyUpdate(h.task(u.Task), u, now)
 		}
 		if plan.Create != 0 {
-			h.create(plan)
+			h.create(plan, r.Nodes[plan.Slot])
 		}
 	}
 	if drained > 0 && drained == serving && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 {
@@ -199,12 +193,13 @@ func (h *history) checkEvidence(next *modelv1.Service) {
 	}
 }
 
-func (h *history) create(plan SlotPlan) {
+// create adds the new task of a plan. named is the node of a move, or zero.
+func (h *history) create(plan SlotPlan, named id.ID) {
 	h.made++
 	now := h.Now.UnixNano()
 	t := Task{ID: id.ID{0: 9, 14: byte(h.made >> 8), 15: byte(h.made)}, Node: plan.Node, Revision: plan.Create, Slot: plan.Slot, CreatedIndex: uint64(h.made),
 		Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted, Desired: taskstate.Running, Observed: taskstate.Assigned, CreatedAt: now, DesiredAt: now, ObservedAt: now}
-	switch n := h.Nodes[nodeN(1+h.made%3)]; {
+	switch n := h.Nodes[cmp.Or(named, nodeN(1+h.made%3))]; {
 	case !t.Node.IsZero():
 	case h.faults[t.Revision] == taskstate.Pending:
 		t.Observed = taskstate.Pending
@@ -228,6 +223,8 @@ func (h *history) act(t *Task) bool {
 	case !t.wanted():
 	case fault == taskstate.Rejected, fault == taskstate.Pending:
 		next = taskstate.Rejected
+	case t.Observed < taskstate.Ready: // also a task that is not held
+		next = taskstate.Ready
 	case fault == taskstate.Failed && next == taskstate.Running:
 		next = fault
 	case t.Observed == next:
@@ -269,10 +266,21 @@ func (h *history) revise(fault taskstate.State) {
 	h.faults[h.Service.GetTarget()] = fault
 }
 
+// move moves a task as "ctl service balance" does, which refuses during an update.
+func (h *history) move(t *Task) {
+	p := planner{svc: h.Service}
+	if t.Slot == 0 || !h.serves(*t) || t.Role != roleIncumbent || p.updating() || p.paused() {
+		return
+	}
+	h.edit(func(s *modelv1.Service, now int64) {
+		MoveTasks(s, []*modelv1.TaskMove{{Task: t.ID.Bytes(), Node: nodeN(1 + int(t.Node[15])%3).Bytes()}}, now)
+	})
+}
+
 func (h *history) step() {
 	node := h.Nodes[nodeN(rapid.IntRange(1, 2).Draw(h.t, "node"))]
 	task := &h.Tasks[len(h.Tasks)-1-rapid.IntRange(0, min(7, len(h.Tasks)-1)).Draw(h.t, "task")]
-	switch rapid.IntRange(0, 17).Draw(h.t, "step") {
+	switch rapid.IntRange(0, 19).Draw(h.t, "step") {
 	case 0, 1, 2, 3:
 		h.actAll()
 	case 4, 5:
@@ -295,6 +303,14 @@ func (h *history) step() {
 		if task.Observed == taskstate.Running {
 			task.Observed, task.ObservedAt, task.HostLost = taskstate.Failed, h.tick(), rapid.Bool().Draw(h.t, "reboot")
 		}
+	case 15:
+		h.edit(func(s *modelv1.Service, _ int64) {
+			if mode := s.GetSpec().GetReplicated(); mode != nil {
+				mode.Replicas = rapid.Uint64Range(1, 5).Draw(h.t, "scale")
+			}
+		})
+	case 16:
+		h.move(task)
 	}
 	h.Nodes[node.ID] = node
 	h.plan()

@@ -117,7 +117,7 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		for i := range tt.tasks {
 			tt.tasks[i].CreatedIndex = uint64(i) // the oldest task comes first
 		}
-		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Accepts: func(_ uint64, node id.ID) bool { return !tt.refused && node == nodeN(3) }})
+		got := planAtBothLevels(t, Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Accepts: func(_ uint64, node id.ID) bool { return !tt.refused && node == nodeN(3) }})
 		if s := show(got); sorted(s) != sorted(tt.want) || got.Service.GetUpdate().GetState() != tt.state || len(got.Service.GetMoves()) > 0 {
 			t.Errorf("%s: plan %q, update %v with %d moves; want %q, %v", tt.name, s, got.Service.GetUpdate(), len(got.Service.GetMoves()), tt.want, tt.state)
 		}
@@ -219,6 +219,7 @@ func drawMoves(t *rapid.T) Situation {
 	s := Situation{Nodes: nodes(), Now: epoch, Service: svc(uint64(replicas), func(s *modelv1.Service) {
 		s.Previous, s.Spec.Update, s.Spec.Restart, s.Spec.Exclusive = 7, spec.GetUpdate(), spec.GetRestart(), spec.GetExclusive()
 	})}
+	s.Remembers, s.Holds = drawLevel(t)
 	var moves []*modelv1.TaskMove
 	for n := 1; n <= replicas; n++ {
 		s.Tasks = append(s.Tasks, newTask(n, uint64(n), func(t *Task) { t.MayRun = spec.GetExclusive() }))
@@ -255,7 +256,8 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 		default:
 			task.Observed = task.Desired
 		}
-		task.ObservedAt, task.MayRun = s.Now.UnixNano(), task.MayRun && task.Observed == taskstate.Running
+		task.ObservedAt, task.MayRun = s.Now.UnixNano(), task.MayRun && !task.ended()
+		task.Interrupted = task.Interrupted && task.Observed != taskstate.Running
 	}
 }
 
@@ -266,7 +268,7 @@ func checkCapacity(t *rapid.T, s Situation) {
 	runs, tasks := make(map[uint64]bool), make(map[uint64]int)
 	for _, task := range s.Tasks {
 		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
-		if !taskstate.Terminal(task.Observed) {
+		if !task.ended() && !task.held() {
 			tasks[task.Slot]++
 		}
 	}

@@ -279,7 +279,7 @@ func TestPlan(t *testing.T) {
 				tt.nodes = nodes()
 			}
 			before := proto.CloneOf(tt.svc)
-			got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch})
+			got := planAtBothLevels(t, Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch})
 			if s := show(got); sorted(s) != sorted(tt.want) {
 				t.Errorf("plan %q, want %q", s, tt.want)
 			}
@@ -298,6 +298,18 @@ func TestPlan(t *testing.T) {
 			}
 		})
 	}
+}
+
+// planAtBothLevels returns the plan below feature level 4. Without preparation, that level must start and stop the same tasks.
+func planAtBothLevels(t *testing.T, s Situation) Result {
+	t.Helper()
+	current := s
+	current.Tasks, current.Remembers = slices.Clone(s.Tasks), true
+	r := Plan(s)
+	if got := strings.ReplaceAll(show(Plan(current)), "overlap", "make"); got != show(r) {
+		t.Errorf("plan %q at feature level 4, and %q below", got, show(r))
+	}
+	return r
 }
 
 // sorted sorts the parts of each move, because their order is not part of the plan.

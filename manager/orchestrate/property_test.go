@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -11,6 +12,12 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
+
+// drawLevel draws a swarm below feature level 4, one with older agents, or a current one.
+func drawLevel(t *rapid.T) (remembers, holds bool) {
+	level := rapid.IntRange(0, 2).Draw(t, "level")
+	return level > 0, level > 1
+}
 
 // drawSituation draws an arbitrary state, including states that no plan produces.
 func drawSituation(t *rapid.T) Situation {
@@ -45,6 +52,7 @@ func drawSituation(t *rapid.T) Situation {
 		Refusal: func(revision uint64, node id.ID, first bool) string {
 			return refusedIf(node == full && (first || revision == 3))
 		}}
+	out.Remembers, out.Holds = drawLevel(t)
 	for n := 1; n <= 4; n++ {
 		if rapid.IntRange(0, 7).Draw(t, "absent") > 0 {
 			out.Nodes[nodeN(n)] = Node{ID: nodeN(n), Name: "dev",
@@ -74,6 +82,34 @@ func drawSituation(t *rapid.T) Situation {
 	return out
 }
 
+func firstDesired(role modelv1.TaskRole) taskstate.State {
+	if role == roleHeld {
+		return taskstate.Ready
+	}
+	return taskstate.Running
+}
+
+// applyUpdate changes a task as the store would.
+func applyUpdate(t *Task, u TaskUpdate, now int64) {
+	if u.Desired == taskstate.Running {
+		t.Role = roleIncumbent
+	}
+	if u.Desired > t.Desired {
+		t.Desired, t.DesiredAt = u.Desired, now
+	}
+	t.Reason = cmp.Or(u.Reason, t.Reason)
+	t.Interrupted = (t.Interrupted || u.Interrupted) && (t.Observed != taskstate.Running || !t.wanted())
+}
+
+// soundNode returns the node for new tasks. A global service gets no slot there.
+func soundNode(s *modelv1.Service) Node {
+	n := Node{ID: nodeN(9), Name: "sound", State: modelv1.NodeState_NODE_STATE_READY}
+	if s.GetSpec().GetGlobal() != nil {
+		pause(&n)
+	}
+	return n
+}
+
 // applyPlan applies the answer to the situation, as the store would.
 func applyPlan(s *Situation, r Result, made *int) {
 	at := make(map[id.ID]int)
@@ -82,8 +118,7 @@ func applyPlan(s *Situation, r Result, made *int) {
 	}
 	for _, plan := range r.Slots {
 		for _, u := range plan.Updates {
-			t := &s.Tasks[at[u.Task]]
-			t.Desired, t.DesiredAt = u.Desired, s.Now.UnixNano()
+			applyUpdate(&s.Tasks[at[u.Task]], u, s.Now.UnixNano())
 		}
 		if plan.Create != 0 {
 			*made++
@@ -92,14 +127,14 @@ func applyPlan(s *Situation, r Result, made *int) {
 				node = nodeN(9) // a usable node
 			}
 			s.Tasks = append(s.Tasks, Task{ID: taskN(100 + *made), Node: node, Revision: plan.Create, Slot: plan.Slot,
-				CreatedIndex: uint64(1000 + *made), Desired: taskstate.Running, Observed: taskstate.Assigned,
+				CreatedIndex: uint64(1000 + *made), Desired: firstDesired(plan.Role), Observed: taskstate.Assigned, Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted,
 				CreatedAt: s.Now.UnixNano(), DesiredAt: s.Now.UnixNano(), ObservedAt: s.Now.UnixNano(), MayRun: s.Service.GetSpec().GetExclusive()})
 		}
 	}
 	if r.Service != nil {
 		s.Service = r.Service
 	}
-	s.Nodes[nodeN(9)] = Node{ID: nodeN(9), Name: "sound", State: modelv1.NodeState_NODE_STATE_READY, Availability: modelv1.Availability_AVAILABILITY_PAUSE}
+	s.Nodes[nodeN(9)] = soundNode(s.Service)
 }
 
 // TestPlanInvariants checks the invariants of Plan on random situations.
@@ -107,7 +142,7 @@ func TestPlanInvariants(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSituation(t)
-		s.Nodes[nodeN(9)] = Node{ID: nodeN(9), State: modelv1.NodeState_NODE_STATE_READY, Availability: modelv1.Availability_AVAILABILITY_PAUSE}
+		s.Nodes[nodeN(9)] = soundNode(s.Service)
 		before := make(map[id.ID]Task)
 		for _, task := range s.Tasks {
 			before[task.ID] = task
@@ -146,7 +181,7 @@ func TestPlanInvariants(t *testing.T) {
 				news++
 			}
 			first := s.Service.GetSpec().GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && !s.Service.GetSpec().GetExclusive()
-			if plan.Create != 0 && blocked && !first {
+			if plan.Create != 0 && plan.Role != roleHeld && blocked && !first {
 				t.Errorf("slot %d gets a task while another may be running: %s", plan.Slot, show(answer))
 			}
 		}
