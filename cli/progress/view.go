@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -134,7 +135,7 @@ func (v *View) Report() Report {
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
 	surplus := v.slots(&r)
 	r.Converged = r.Done >= r.Total && !surplus
-	if !Updating(state) {
+	if !rollout.Of(svc).InProgress {
 		r.Fault = r.finalFailure()
 	}
 	message := v.explainFailure(svc.GetUpdate().GetMessage())
@@ -142,7 +143,7 @@ func (v *View) Report() Report {
 		r.Fault = v.missingImage(r.Total, func(t *modelv1.Task) bool { return t.GetRevision() == cmp.Or(svc.GetTarget(), svc.GetCurrent()) })
 	}
 	if !v.goal.Update {
-		if Paused(state) && !r.Converged && v.failedSince() {
+		if rollout.Of(svc).Paused && !r.Converged && v.failedSince() {
 			r.Fault = fmt.Errorf("tasks of the paused update fail: %s", phrase.UpdatePaused.Trim(message))
 		}
 		return r
@@ -182,16 +183,6 @@ func (v *View) explainFailure(message string) string {
 		}
 	}
 	return message
-}
-
-// Updating reports whether an update or a rollback is in progress.
-func Updating(state modelv1.UpdateState) bool {
-	return state == modelv1.UpdateState_UPDATE_STATE_UPDATING || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
-}
-
-// Paused reports whether an update or a rollback is paused.
-func Paused(state modelv1.UpdateState) bool {
-	return state == modelv1.UpdateState_UPDATE_STATE_PAUSED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
 }
 
 // failedSince reports whether a task that was created after the expected change has

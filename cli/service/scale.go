@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -69,7 +70,7 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*sc
 		if err != nil {
 			return err
 		}
-		if progress.Paused(v.GetService().GetUpdate().GetState()) && !goal.Update {
+		if rollout.Of(v.GetService()).Paused && !goal.Update {
 			api.Streams().Warn("the update of service " + ref + ` stays paused, so added tasks have the former version; "ctl explain ` + ref + `" shows why`)
 		}
 		w.id, w.goal = idOf(v), goal

@@ -17,8 +17,8 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // keepsCredentials describes the result of an update that finds no credentials.
@@ -184,12 +184,12 @@ func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progr
 	forced := req.GetTemplate().GetForce() > v.GetTemplate().GetForce()
 	goal.NoRun = !forced && cmp.Or(req.GetSpec(), was.GetSpec()).GetSchedule() != nil // a rollback has no spec, and keeps the schedule
 	scales := was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas()
-	switch state := was.GetUpdate().GetState(); {
+	switch r := rollout.Of(was); {
 	case goal.Update:
-	case progress.Paused(state) && proto.Equal(was.GetSpec(), req.GetSpec()):
-		goal.Update, goal.Rollback = true, state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-	case progress.Updating(state) && !scales:
-		goal.Update, goal.Rollback = true, state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
+	case r.Paused && proto.Equal(was.GetSpec(), req.GetSpec()):
+		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
+	case r.InProgress && !scales:
+		goal.Update, goal.Rollback = true, r.Kind == rollout.Rollback
 	}
 	return goal
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -197,7 +198,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 			request.Template = withVolumeOptions(wasTemplate, template)
 		}
 	}
-	paused := progress.Paused(old.GetService().GetUpdate().GetState())
+	paused := rollout.Of(old.GetService()).Paused
 	if paused {
 		u.differences = append(u.differences, difference{"~", "update", "paused", "continued"})
 	}

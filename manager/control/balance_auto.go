@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -156,8 +157,7 @@ func (b *autoBalancer) observe(snap *store.Snapshot) {
 // isUpdating reports whether an update of a service is in progress.
 func isUpdating(snap *store.Snapshot) bool {
 	for svc := range snap.Services() {
-		switch svc.GetUpdate().GetState() {
-		case modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
+		if rollout.Of(svc).InProgress {
 			return true
 		}
 	}

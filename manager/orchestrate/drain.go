@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -46,7 +47,7 @@ func (p *planner) lingers(t *Task, n Node) bool {
 // successor can have.
 func BestProspect(s *modelv1.Service, revision uint64, prospect func(revision uint64) Prospect) Prospect {
 	own := prospect(revision)
-	if own == HasNode || revision == s.GetTarget() || !(&planner{svc: s}).replacesOldTasks() {
+	if own == HasNode || revision == s.GetTarget() || !rollout.Of(s).SpreadsTarget {
 		return own
 	}
 	return max(own, prospect(s.GetTarget()))
@@ -73,7 +74,7 @@ func (p *planner) drainProgress(s *slot) progress {
 		return inProgress
 	case !t.leaves():
 		return done
-	case s.successor != nil, p.successorRole() == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
+	case s.successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
 		s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
 		return postponed
 	}

@@ -34,7 +34,7 @@ func (p *planner) refuses(s *slot, revision uint64) bool {
 // needsOwnRoom reports whether a new task of the revision is the first one of s, or would start beside the incumbent.
 func (p *planner) needsOwnRoom(s *slot, revision uint64) bool {
 	replaces := s.incumbent.live() && s.incumbent.Revision != revision && s.successor == nil && !s.stopping
-	return len(s.tasks) == 0 || replaces && p.successorRole() == roleOverlapping
+	return len(s.tasks) == 0 || replaces && p.rollout.Role == roleOverlapping
 }
 
 // nodeRefusal returns why a node gets no new task of a global service or job, for example "is down", or "".

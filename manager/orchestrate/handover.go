@@ -28,7 +28,7 @@ func (p *planner) planSlot(s *slot) {
 
 // beginHandover uses the turn of a slot without a successor.
 func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
-	old, role := s.incumbent, p.successorRole()
+	old, role := s.incumbent, p.rollout.Role
 	if t := s.attempt; t != nil && t.held() && t.wanted() && t.class != dead && !t.Node.IsZero() {
 		return // this plan shuts it down, and the next one can use its room
 	}
@@ -89,17 +89,6 @@ func (p *planner) stopIncumbent(s *slot) {
 	old.class, s.stopping = evicted, s.stopping || !old.Node.IsZero()
 }
 
-// successorRole returns the role of a new task in a handover. It is roleIncumbent if the old task stops first.
-func (p *planner) successorRole() modelv1.TaskRole {
-	switch c := p.config(); {
-	case c.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && !p.Service.GetSpec().GetExclusive():
-		return roleOverlapping
-	case p.Holds && !c.GetNoPrepare():
-		return roleHeld
-	}
-	return roleIncumbent
-}
-
 // needsSuccessor reports whether the successor of s is still the one that the slot needs.
 func (p *planner) needsSuccessor(s *slot) bool {
 	old, next := s.incumbent, s.successor
@@ -109,7 +98,7 @@ func (p *planner) needsSuccessor(s *slot) bool {
 	case !old.live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
 	case !next.placed(): // nothing is lost with it, so it must be exactly what the slot would get now
-		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole()
+		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.rollout.Role
 	case old.live() && next.held() && !p.mayRelease(s):
 		return false
 	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.leaves() || p.prepared(next)): // of the update; no drain waits for it
@@ -128,7 +117,7 @@ func (p *planner) needsSuccessor(s *slot) bool {
 // can have addresses that it may not use.
 func (p *planner) mayRelease(s *slot) bool {
 	next := s.successor
-	return p.successorRole() == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
+	return p.rollout.Role == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
 }
 
 // overtaken reports whether the successor of an exclusive slot is about to take over from a newer task. It must not, because

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -180,7 +181,7 @@ func (h *history) checkRevision(plan SlotPlan) {
 			last = t
 		}
 	}
-	paused := (&planner{svc: h.Service}).paused()
+	paused := rollout.Of(h.Service).Paused
 	if plan.Create != 0 && last != nil && plan.Create != last.Revision && (paused || plan.Create != h.Service.GetTarget()) {
 		h.t.Fatalf("a new task has revision %d in a slot of revision %d: %v", plan.Create, last.Revision, h.Service)
 	}
@@ -268,8 +269,8 @@ func (h *history) revise(fault taskstate.State) {
 
 // move moves a task as "ctl service balance" does, which refuses during an update.
 func (h *history) move(t *Task) {
-	p := planner{svc: h.Service}
-	if t.Slot == 0 || !h.serves(*t) || t.Role != roleIncumbent || p.updating() || p.paused() {
+	r := rollout.Of(h.Service)
+	if t.Slot == 0 || !h.serves(*t) || t.Role != roleIncumbent || r.InProgress || r.Paused {
 		return
 	}
 	h.edit(func(s *modelv1.Service, now int64) {

@@ -30,7 +30,7 @@ type move struct {
 // tolerates the failure.
 func (p *planner) advanceMoves() {
 	moves := p.findMoves()
-	halted := p.paused() || p.tooManyFailures() != nil // leaders of feature level 2 pause after a failure
+	halted := p.rollout.Paused || p.tooManyFailures() != nil // leaders of feature level 2 pause after a failure
 	var failure *Task
 	moved, ended, last := 0, true, int64(0)
 	p.result.Nodes = make(map[uint64]id.ID, len(moves))
@@ -132,7 +132,7 @@ func (p *planner) movesMessage(moved, wanted int, failed *Task) string {
 	switch {
 	case failed != nil:
 		return phrase.MovesFailed(moved, total, fmt.Sprintf("task %s %s", failed.ID, failureText(failed.Observed)))
-	case p.paused():
+	case p.rollout.Paused:
 		return phrase.TasksNotMoved(p.svc.GetUpdate().GetMessage())
 	case moved < wanted:
 		return phrase.MovesFailed(moved, total, "a task does not run on its next node")

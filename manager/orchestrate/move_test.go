@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -263,8 +264,8 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 
 // checkCapacity checks that the slots have as many tasks as the order and the parallelism of s allow.
 func checkCapacity(t *rapid.T, s Situation) {
-	p := planner{Situation: s, svc: s.Service}
-	startsFirst := p.successorRole() == roleOverlapping
+	r := rollout.Of(s.Service)
+	startsFirst := r.Role == roleOverlapping
 	runs, tasks := make(map[uint64]bool), make(map[uint64]int)
 	for _, task := range s.Tasks {
 		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
@@ -281,8 +282,8 @@ func checkCapacity(t *rapid.T, s Situation) {
 			t.Fatalf("slot %d has two tasks under stop-first", slot+1)
 		}
 	}
-	if most := p.config().GetParallelism(); down > 0 && startsFirst || most > 0 && down > most {
-		t.Fatalf("%d slots have no running task, with %v", down, p.config())
+	if most := r.Policy.GetParallelism(); down > 0 && startsFirst || most > 0 && down > most {
+		t.Fatalf("%d slots have no running task, with %v", down, r.Policy)
 	}
 }
 

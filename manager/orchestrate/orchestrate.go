@@ -38,6 +38,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -118,8 +119,10 @@ type planner struct {
 	Situation
 	now int64
 	// svc is the service record including the changes of this plan.
-	svc   *modelv1.Service
-	slots []slot
+	svc *modelv1.Service
+	// rollout is that of svc.
+	rollout rollout.Rollout
+	slots   []slot
 	// wanted has the slots that the service needs, in order.
 	wanted []*slot
 	// proven is true if a task of the target revision has run for the monitoring time of the update.
@@ -135,6 +138,7 @@ type planner struct {
 
 func newPlanner(s Situation) *planner {
 	p := &planner{Situation: s, now: s.Now.UnixNano(), svc: s.Service}
+	p.readRollout()
 	p.group()
 	for i := range p.slots {
 		p.readSlot(&p.slots[i])
@@ -146,7 +150,7 @@ func newPlanner(s Situation) *planner {
 func (p *planner) planService() {
 	p.selectSlots()
 	p.removeUnwanted()
-	if len(p.svc.GetMoves()) > 0 {
+	if p.rollout.Kind == rollout.Moves {
 		p.advanceMoves()
 	} else {
 		p.advanceUpdate()
@@ -165,6 +169,13 @@ func (p *planner) editService(change func(*modelv1.Service)) {
 		p.svc = proto.CloneOf(p.Service)
 	}
 	change(p.svc)
+	p.readRollout()
+}
+
+func (p *planner) readRollout() {
+	if p.rollout = rollout.Of(p.svc); p.rollout.Role == roleHeld && !p.Holds {
+		p.rollout.Role = roleIncumbent
+	}
 }
 
 // keep adds tasks to the needed ones. It skips nil, and tasks that package reap keeps anyway.

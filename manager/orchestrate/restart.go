@@ -18,7 +18,7 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 	switch {
 	case p.refuses(s, revision):
 	case s.stopping:
-		if t := s.attempt; t != nil && t.held() && t.class == evicted && s.successor == nil && p.successorRole() == roleHeld {
+		if t := s.attempt; t != nil && t.held() && t.class == evicted && s.successor == nil && p.rollout.Role == roleHeld {
 			p.create(s, plan, revision, roleHeld) // the handover was too far advanced to end, and the slot must keep its room
 		}
 	case old.endedByItself() && old.wanted():
@@ -33,7 +33,7 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 // deferReplacements finds the tasks that have waited for a node, and would now start beside another task of their slot. None
 // waits for a node with a condition, which may never confirm the stop.
 func (p *planner) deferReplacements() {
-	if p.successorRole() == roleOverlapping && !servicemode.IsJob(p.svc.GetSpec()) {
+	if p.rollout.Role == roleOverlapping && !servicemode.IsJob(p.svc.GetSpec()) {
 		return
 	}
 	for i := range p.slots {

@@ -1,6 +1,10 @@
 package orchestrate
 
-import "cmp"
+import (
+	"cmp"
+
+	"github.com/skep-project/skep/internal/rollout"
+)
 
 // nextRevision returns the revision of a task that s gets outside the turns of an update: after a loss, in a drain or in a
 // move. While an update lasts, a slot has the choice between its own revision and the target. It prefers the target if it trusts
@@ -9,7 +13,7 @@ import "cmp"
 func (p *planner) nextRevision(s *slot) uint64 {
 	preferred, other := p.ownRevision(s), p.svc.GetTarget()
 	switch {
-	case preferred == other || !p.replacesOldTasks():
+	case preferred == other || !p.rollout.SpreadsTarget:
 		return preferred
 	case p.trustsTarget(s):
 		preferred, other = other, preferred
@@ -35,7 +39,7 @@ func (p *planner) ownRevision(s *slot) uint64 {
 	switch {
 	case s.incumbent != nil:
 		return s.incumbent.Revision
-	case p.paused() || p.global():
+	case !p.rollout.SpreadsTarget || p.global():
 		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
 	}
 	return p.svc.GetTarget()
@@ -43,10 +47,10 @@ func (p *planner) ownRevision(s *slot) uint64 {
 
 // trustsTarget reports whether the target has run and has not failed in s, or s has no better choice.
 func (p *planner) trustsTarget(s *slot) bool {
-	if s.incumbent == nil || p.rollingBack() || p.lacksPins(s.incumbent.Revision) {
+	if s.incumbent == nil || p.rollout.Kind == rollout.Rollback || p.lacksPins(s.incumbent.Revision) {
 		return true
 	}
-	return (p.proven || !p.updating()) && len(s.failures(p.svc.GetTarget())) == 0
+	return (p.proven || !p.rollout.InProgress) && len(s.failures(p.svc.GetTarget())) == 0
 }
 
 // canStart reports whether a task of the revision has or finds a node for s, and the last attempt with it has not failed.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/rollout"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,9 +47,9 @@ func (p *planner) giveTurns() {
 	if drains {
 		p.limitTurns(p.drainProgress)
 	}
-	if len(p.svc.GetMoves()) > 0 {
+	if p.rollout.Kind == rollout.Moves {
 		p.limitTurns(p.movePace)
-	} else if !p.paused() {
+	} else if p.rollout.SpreadsTarget {
 		p.limitTurns(p.updatePace)
 	}
 }
@@ -78,14 +79,14 @@ func (p *planner) betweenTasks(s *slot) bool {
 // unproven reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
 // The task may still fail, so the slot counts as interrupted, unless that would block its own drain.
 func (p *planner) unproven(s *slot) bool {
-	return p.updating() && !p.proven && !s.incumbent.leaves() && p.pausesAfter(p.triedAt(s))
+	return p.rollout.InProgress && !p.proven && !s.incumbent.leaves() && p.pausesAfter(p.triedAt(s))
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
 // interruptions of a drain and an update together. The last serving task waits for a slot that recovers from a loss, and in
 // a drain for any other slot.
 func (p *planner) mayInterrupt(s *slot) bool {
-	most := p.config().GetParallelism()
+	most := p.rollout.Policy.GetParallelism()
 	if most > 0 && (p.interruptions >= most || p.serving == 1 && p.recovering) {
 		return false
 	}
@@ -110,7 +111,7 @@ func (p *planner) limitTurns(progressOf func(*slot) progress) {
 			busy++
 		}
 	}
-	free := int(min(cmp.Or(p.config().GetParallelism(), 2*maxReplicas), 2*maxReplicas)) - busy
+	free := int(min(cmp.Or(p.rollout.Policy.GetParallelism(), 2*maxReplicas), 2*maxReplicas)) - busy
 	if free <= 0 {
 		return
 	}
@@ -144,7 +145,7 @@ func (s *slot) turnOrder() int {
 
 // pausesAfter reports whether the pause of the update policy after the given time lasts, and sets the wake time.
 func (p *planner) pausesAfter(since int64) bool {
-	c := p.config()
+	c := p.rollout.Policy
 	pause := c.GetDelay()
 	if c.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED && c.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
 		pause = max(pause, c.GetMonitor())

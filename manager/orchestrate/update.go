@@ -1,58 +1,21 @@
 package orchestrate
 
 import (
-	"time"
-
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// defaultConfig applies if the service record has no policy. Normally package control fills in the policy.
-var defaultConfig = &modelv1.UpdateConfig{Parallelism: 1, Monitor: int64(5 * time.Second)}
-
-// config returns the policy of the current update or rollback.
-func (p *planner) config() *modelv1.UpdateConfig {
-	c := p.Service.GetSpec().GetUpdate()
-	if p.rollingBack() {
-		c = p.Service.GetSpec().GetRollback()
-	}
-	if c == nil {
-		return defaultConfig
-	}
-	return c
-}
-
-// updating reports whether an update, a rollback or moves are in progress.
-func (p *planner) updating() bool {
-	s := p.svc.GetUpdate().GetState()
-	return s == modelv1.UpdateState_UPDATE_STATE_UPDATING || s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
-}
-
-// paused reports whether an update or a rollback is paused.
-func (p *planner) paused() bool {
-	s := p.svc.GetUpdate().GetState()
-	return s == modelv1.UpdateState_UPDATE_STATE_PAUSED || s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-}
-
-func (p *planner) rollingBack() bool {
-	s := p.svc.GetUpdate().GetState()
-	return s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-}
-
-// replacesOldTasks reports whether tasks of other revisions get successors of the target revision. This continues after an update,
-// for the slots that it has skipped or in which it has tolerated a failure. They do not change the update status.
-func (p *planner) replacesOldTasks() bool { return !p.paused() && len(p.svc.GetMoves()) == 0 }
-
 // outdated reports whether the update has yet to give s the target revision.
 func (p *planner) outdated(s *slot) bool {
-	return s.incumbent != nil && s.incumbent.Revision != p.svc.GetTarget() && p.replacesOldTasks()
+	return s.incumbent != nil && s.incumbent.Revision != p.svc.GetTarget() && p.rollout.SpreadsTarget
 }
 
 // monitored reports whether the update or the move in progress judges t. The revision of an update is new, so its older
 // tasks are from before a pause, and count unless they ended then. Those of a rollback or a move can be much older.
 func (p *planner) monitored(t *Task) bool {
 	start := p.svc.GetUpdate().GetStartedAt()
-	continued := !p.rollingBack() && len(p.svc.GetMoves()) == 0 && t.until() > start
+	continued := p.rollout.Kind == rollout.Update && t.until() > start
 	return t.Revision == p.svc.GetTarget() && t.Desired < taskstate.Remove && (t.CreatedAt >= start || continued)
 }
 
@@ -60,7 +23,7 @@ func (p *planner) monitored(t *Task) bool {
 // too. So has a new task during moves, because it replaces one that ran.
 func (p *planner) failed(t *Task) bool {
 	return t.endedByItself() && (t.Observed != taskstate.Complete || p.restartCondition() == modelv1.RestartCondition_RESTART_CONDITION_ANY ||
-		len(p.svc.GetMoves()) > 0 && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
+		p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
 // firstFailure returns the first monitored incumbent among tasks that has failed, else the first such successor, or nil.
@@ -79,7 +42,7 @@ func (p *planner) triedAt(s *slot) int64 {
 	switch t := s.incumbent; {
 	case s.failure != nil && (s.failure.Role == roleIncumbent || p.outdated(s) || t == s.moved):
 		return s.failure.ObservedAt
-	case t == nil || !p.updating() || !p.monitored(t):
+	case t == nil || !p.rollout.InProgress || !p.monitored(t):
 		return 0
 	case t.endedByItself():
 		return t.ObservedAt
@@ -99,7 +62,7 @@ func (p *planner) updateProgress(s *slot) progress {
 		return done
 	case !t.endedByItself() || s.stopping:
 		return inProgress
-	case p.failed(t) && p.updating() && !p.rollingBack(): // before a pause
+	case p.failed(t) && p.rollout.InProgress && p.rollout.Kind != rollout.Rollback: // before a pause
 		return waiting
 	}
 	return done
@@ -108,7 +71,7 @@ func (p *planner) updateProgress(s *slot) progress {
 // attemptProgress returns the progress of an outdated slot with the given last attempt, which may be nil. After a failed
 // one, the restart policy decides about the next.
 func (p *planner) attemptProgress(t *Task) progress {
-	if !t.endedByItself() || !t.wanted() || t.Revision != p.svc.GetTarget() || p.updating() && !p.monitored(t) {
+	if !t.endedByItself() || !t.wanted() || t.Revision != p.svc.GetTarget() || p.rollout.InProgress && !p.monitored(t) {
 		return waiting
 	}
 	switch at, again := p.restartTime(t); {
@@ -139,7 +102,7 @@ func (p *planner) onlyLacksNode(s *slot) bool {
 	if p.outdated(s) {
 		return p.prospect(t, p.svc.GetTarget()) != HasNode
 	}
-	return p.successorRole() != roleIncumbent || !p.monitored(t)
+	return p.rollout.Role != roleIncumbent || !p.monitored(t)
 }
 
 // afterPause returns inProgress instead of now while the pause after the new task of s lasts.

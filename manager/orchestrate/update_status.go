@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -16,13 +17,13 @@ func (p *planner) advanceUpdate() {
 	if p.svc.GetCurrent() == 0 && p.svc.GetTarget() != 0 && p.svc.GetUpdate() == nil {
 		p.editService(func(s *modelv1.Service) { s.Current = s.GetTarget() }) // a new service
 	}
-	if p.svc.GetCurrent() != 0 && p.svc.GetTarget() != p.svc.GetCurrent() && !p.updating() && !p.paused() {
+	if p.svc.GetCurrent() != 0 && p.svc.GetTarget() != p.svc.GetCurrent() && !p.rollout.InProgress && !p.rollout.Paused {
 		p.editService(func(s *modelv1.Service) {
 			s.Update = &modelv1.UpdateStatus{
 				State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: p.now, Message: "update in progress"}
 		})
 	}
-	if !p.updating() {
+	if !p.rollout.InProgress {
 		return
 	}
 	p.judgeUpdate()
@@ -47,7 +48,7 @@ func (p *planner) judgeUpdate() {
 
 // proves reports whether t has the target revision, and has run for the monitoring time or completed without a failure.
 func (p *planner) proves(t *Task) bool {
-	switch monitor := p.config().GetMonitor(); {
+	switch monitor := p.rollout.Policy.GetMonitor(); {
 	case t == nil || t.Revision != p.svc.GetTarget():
 		return false
 	case t.endedByItself():
@@ -66,7 +67,7 @@ func (p *planner) tooManyFailures() (first *Task) {
 			failed, first = failed+1, cmp.Or(first, s.failure)
 		}
 	}
-	c := p.config()
+	c := p.rollout.Policy
 	if first == nil || c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(p.wanted)) <= c.GetMaxFailureRatio() {
 		return nil
 	}
@@ -77,9 +78,9 @@ func (p *planner) tooManyFailures() (first *Task) {
 func (p *planner) fail(t *Task) {
 	what := fmt.Sprintf("task %s %s", t.ID, failureText(t.Observed))
 	switch {
-	case p.rollingBack():
+	case p.rollout.Kind == rollout.Rollback:
 		p.setStatus(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, phrase.RollbackPaused.With(what))
-	case p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK:
+	case p.rollout.Policy.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK:
 		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, phrase.UpdatePaused.With(what))
 	case p.svc.GetPrevious() == 0:
 		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, phrase.UpdatePaused.With(what+", and there is no revision to roll back to"))
@@ -125,7 +126,7 @@ func (p *planner) complete() {
 	case p.monitors(last), !p.proven && slices.ContainsFunc(p.wanted, p.mayProve):
 	case !p.proven && failure != nil:
 		p.fail(failure)
-	case p.rollingBack():
+	case p.rollout.Kind == rollout.Rollback:
 		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed"+describeBehind(behind))
 	default:
 		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed"+describeBehind(behind))
@@ -154,7 +155,7 @@ func (p *planner) mayProve(s *slot) bool {
 // monitors reports whether the monitoring time of a task that was tried at the given time lasts, and sets the wake time. 0
 // stands for no task.
 func (p *planner) monitors(triedAt int64) bool {
-	return triedAt != 0 && !p.reached(triedAt+p.config().GetMonitor())
+	return triedAt != 0 && !p.reached(triedAt+p.rollout.Policy.GetMonitor())
 }
 
 // end ends the update, the rollback or the moves.

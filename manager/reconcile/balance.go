@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
@@ -70,7 +71,7 @@ func (r *round) movable(at serviceOnNode) (tasks []*store.Task) {
 
 // whyFixed returns why the tasks of a service stay on their nodes, or "" if they can move.
 func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
-	update := svc.GetUpdate().GetState()
+	update := rollout.Of(svc)
 	running := uint64(r.snap.ServiceCount(service).Running) //nolint:gosec // never negative
 	switch {
 	case svc == nil, svc.GetRemoving():
@@ -79,9 +80,9 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 		return "it is a job"
 	case servicemode.HasNodeSlots(svc.GetSpec()):
 		return "it is global"
-	case update == modelv1.UpdateState_UPDATE_STATE_PAUSED, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
+	case update.Paused:
 		return "its update is paused"
-	case update == modelv1.UpdateState_UPDATE_STATE_UPDATING, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, svc.GetCurrent() != svc.GetTarget():
+	case update.InProgress, svc.GetCurrent() != svc.GetTarget():
 		return "it is being updated"
 	case slices.ContainsFunc(r.snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
 		len(NewFollower(r.snap, svc).Volumes(svc.GetTarget(), 1)) > 0:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -71,12 +72,12 @@ func (s *Service) UpdateState() modelv1.UpdateState { return s.GetService().GetU
 
 // Updating reports whether an update or a rollback is in progress.
 func (s *Service) Updating() bool {
-	return s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_UPDATING || s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
+	return rollout.Of(s.GetService()).InProgress
 }
 
 // Paused reports whether an update or a rollback waits for an operator.
 func (s *Service) Paused() bool {
-	return s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_PAUSED || s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	return rollout.Of(s.GetService()).Paused
 }
 
 // In returns the slots that are in one of the phases.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -28,7 +29,7 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 		// The text begins with the name of the first node, which can still have the task of an earlier revision.
 		refusals := e.nodeRefusals(svc, func(r reconcile.Refusal) bool { return !served[r.Node] || phrase.IsNoNewTaskOn(text, r.Name) })
 		command, evidence := e.remedy(name, refusals), ""
-		if phrase.IsNoFreeAddress(text) && svc.GetCurrent() != svc.GetTarget() && holds(svc) {
+		if phrase.IsNoFreeAddress(text) && svc.GetCurrent() != svc.GetTarget() && rollout.Of(svc).Role == modelv1.TaskRole_TASK_ROLE_HELD {
 			command, evidence = withoutPreparation(svc)
 		}
 		e.add(rankFailing, name+": "+text, command, append(RefusalLines(refusals), evidence)...)

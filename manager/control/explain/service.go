@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -166,10 +167,7 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
-	policy := svc.GetSpec().GetUpdate()
-	if svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
-		policy = svc.GetSpec().GetRollback()
-	}
+	policy := rollout.Of(svc).Policy
 	if n := policy.GetParallelism(); n > 0 {
 		lines = append(lines, fmt.Sprintf("it replaces at most %d at the same time", n))
 	}

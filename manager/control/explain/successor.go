@@ -3,6 +3,7 @@ package explain
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -62,16 +63,10 @@ func (e *explainer) prepared(t *store.Task) reason {
 	return r
 }
 
-// holds reports whether the updates of a service prepare successors without starting them.
-func holds(svc *modelv1.Service) bool {
-	policy := svc.GetSpec().GetUpdate()
-	return !policy.GetNoPrepare() && policy.GetOrder() != modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
-}
-
 // withoutPreparation returns the command after which successors get the addresses of the old tasks, and the line that explains it.
 func withoutPreparation(svc *modelv1.Service) (command, evidence string) {
 	flag := "--update-prepare=false "
-	if svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+	if rollout.Of(svc).Kind == rollout.Rollback {
 		flag = "--rollback-prepare=false "
 	}
 	return "ctl service update " + flag + svc.GetSpec().GetName(), "a prepared successor needs an address of its own; without preparation, the old task stops first"

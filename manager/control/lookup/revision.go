@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -28,8 +29,7 @@ func TaskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 		out = append(out, run.GetRevision())
 	}
 	// The rollback of an update that was not completed has the current revision as its target.
-	state := svc.GetUpdate().GetState()
-	updating := svc.GetCurrent() != svc.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	updating := svc.GetCurrent() != svc.GetTarget() || rollout.Of(svc).Kind == rollout.Rollback
 	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
 	ofSlots, hasRoles := make(map[display.Slot]uint64), snap.FeatureLevel() >= featurelevel.Fourth
 	for t := range snap.TasksByService(x) { // oldest first

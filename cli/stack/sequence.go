@@ -9,9 +9,9 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 )
 
-// A rollout does the actions of a deployment, each as soon as its dependencies are met. So a service that is slow or fails
+// A sequence does the actions of a deployment, each as soon as its dependencies are met. So a service that is slow or fails
 // delays only those that depend on it.
-type rollout struct {
+type sequence struct {
 	*deployment
 	group *converge.Group
 	// pending has the actions that are neither done nor given up, with dependencies before their dependents.
@@ -24,7 +24,7 @@ type rollout struct {
 
 // apply does the actions and, without --detach, waits until all services have converged.
 func (d *deployment) apply(ctx context.Context, actions []action) error {
-	r := rollout{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, done: map[string]bool{}, givenUp: map[string]string{}}
+	r := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, done: map[string]bool{}, givenUp: map[string]string{}}
 	for {
 		if err := r.advance(ctx); err != nil {
 			d.streams().Info("stack %s is not deployed completely; after the cause of the error is removed, deploy it again", d.Name)
@@ -48,7 +48,7 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 }
 
 // pendingChanges returns the services that wait for a change.
-func (r *rollout) pendingChanges() (names []string) {
+func (r *sequence) pendingChanges() (names []string) {
 	for _, a := range r.pending {
 		if a.do != nil {
 			names = append(names, a.service)
@@ -58,7 +58,7 @@ func (r *rollout) pendingChanges() (names []string) {
 }
 
 // advance does or gives up each pending action that needs no further wait.
-func (r *rollout) advance(ctx context.Context) error {
+func (r *sequence) advance(ctx context.Context) error {
 	var left []action
 	for _, a := range r.pending {
 		switch failed, open := r.check(a); {
@@ -76,13 +76,13 @@ func (r *rollout) advance(ctx context.Context) error {
 	return nil
 }
 
-func (r *rollout) isDecided(a action) bool {
+func (r *sequence) isDecided(a action) bool {
 	failed, open := r.check(a)
 	return failed != "" || !open
 }
 
 // check returns a failed service that prevents an action, or whether the action must wait.
-func (r *rollout) check(a action) (failed string, open bool) {
+func (r *sequence) check(a action) (failed string, open bool) {
 	for _, on := range a.dependsOn {
 		switch cause, met := r.stateOf(on); {
 		case cause != "" && !on.Optional:
@@ -95,7 +95,7 @@ func (r *rollout) check(a action) (failed string, open bool) {
 }
 
 // stateOf returns the failed service because of which a dependency will not be met, or whether it is met.
-func (r *rollout) stateOf(on stackspec.Dependency) (failed string, met bool) {
+func (r *sequence) stateOf(on stackspec.Dependency) (failed string, met bool) {
 	if !r.done[on.Service] || on.Condition == stackspec.Started {
 		return r.givenUp[on.Service], r.done[on.Service]
 	}
@@ -106,7 +106,7 @@ func (r *rollout) stateOf(on stackspec.Dependency) (failed string, met bool) {
 	return "", converged
 }
 
-func (r *rollout) start(ctx context.Context, a action) error {
+func (r *sequence) start(ctx context.Context, a action) error {
 	r.done[a.service] = true
 	if a.do == nil {
 		return nil
@@ -121,7 +121,7 @@ func (r *rollout) start(ctx context.Context, a action) error {
 }
 
 // giveUp leaves the service of an action as it is. The wait at the end returns the error of the failed one.
-func (r *rollout) giveUp(a action, failed string) {
+func (r *sequence) giveUp(a action, failed string) {
 	r.givenUp[a.service] = failed
 	switch {
 	case a.do == nil:
