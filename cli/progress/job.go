@@ -52,7 +52,7 @@ func (v *View) jobReport() Report {
 		r.Total = job.GetCompletions()
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(newest), formatter.CompareNatural) {
-		s := v.slot(newest[key])
+		s := v.slot(newest[key], false) // the run has the result
 		s.Name, s.done = key, s.State == taskstate.Complete
 		switch {
 		case s.done:

@@ -36,6 +36,11 @@ func task(slot, revision uint64, desired, state modelv1.TaskState, problem strin
 		CreatedIndex: revision*100 + slot, Status: &modelv1.TaskStatus{State: state, Error: problem}}}
 }
 
+func older(t *controlv1.TaskView) *controlv1.TaskView {
+	t.Task.CreatedIndex--
+	return t
+}
+
 func completeMessage(v *controlv1.ServiceView, tasks ...*controlv1.TaskView) *controlv1.WatchServiceResponse {
 	return &controlv1.WatchServiceResponse{Service: v, Tasks: tasks, Complete: true}
 }
@@ -147,9 +152,9 @@ func TestReport(t *testing.T) {
 			m: completeMessage(service(1, 1, 1, none), task(1, 1, run, run, "")), frame: []string{"overall progress: waiting for new tasks"}},
 		{name: "a failure without a restart ends the wait", m: completeMessage(policy(never, 0), task(1, 1, run, taskstate.Failed, "exit 4")),
 			fault: "task 1/1 has ended and the restart policy does not restart it: exit 4", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: exit 4"}},
-		{name: "no restart attempt is left", m: completeMessage(policy(always, 1), task(1, 1, end, taskstate.Rejected, "x"), task(1, 1, run, taskstate.Failed, "y")),
+		{name: "no restart attempt is left", m: completeMessage(policy(always, 1), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
 			fault: "task 1/1 has ended and the restart policy does not restart it: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
-		{name: "a restart attempt is left", m: completeMessage(policy(always, 2), task(1, 1, end, taskstate.Rejected, "x"), task(1, 1, run, taskstate.Failed, "y")),
+		{name: "a restart attempt is left", m: completeMessage(policy(always, 2), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "a completed task without a restart converges", m: completeMessage(policy(onFailure, 0), task(1, 1, run, taskstate.Complete, "")), done: true,
 			frame: []string{"overall progress: 1 out of 1 tasks", "1/1: complete  "}},

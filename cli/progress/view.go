@@ -1,7 +1,6 @@
 package progress
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -199,16 +198,12 @@ func (v *View) failedSince() bool {
 // slots sets the counts and slots of r. surplus reports that more tasks than desired
 // should still run.
 func (v *View) slots(r *Report) (surplus bool) {
-	groups := v.groups()
+	groups := v.currentTasks()
 	keys := slices.SortedFunc(maps.Keys(groups), formatter.CompareNatural)
-	wanted, done, serving := 0, map[string]bool{}, v.servingSlots()
+	wanted, done, serving := len(groups), map[string]bool{}, v.servingSlots()
 	for _, k := range keys {
 		t := groups[k]
-		if t.GetTask().GetDesired() > taskstate.Running {
-			continue
-		}
-		wanted++
-		s := v.slot(t)
+		s := v.slot(t.TaskView, t.final)
 		s.Name = k
 		done[k] = s.done
 		if s.done {
@@ -256,10 +251,7 @@ func (v *View) addFailures(r *Report, counts func(slot string, t *modelv1.Task) 
 			failed = append(failed, t)
 		}
 	}
-	slices.SortFunc(failed, func(a, b *controlv1.TaskView) int {
-		x, y := a.GetTask(), b.GetTask()
-		return cmp.Or(cmp.Compare(x.GetCreatedIndex(), y.GetCreatedIndex()), bytes.Compare(x.GetId(), y.GetId()))
-	})
+	slices.SortFunc(failed, compareAge)
 	r.failures = make(map[string]string)
 	for _, t := range failed {
 		status := t.GetTask().GetStatus()
@@ -292,18 +284,6 @@ func (v *View) number(r *Report) {
 	}
 }
 
-// groups returns the most relevant task of each slot or node.
-func (v *View) groups() map[string]*controlv1.TaskView {
-	out := map[string]*controlv1.TaskView{}
-	for _, t := range v.tasks {
-		key := slotKey(t)
-		if have := out[key]; have == nil || v.moreRelevant(t, have) {
-			out[key] = t
-		}
-	}
-	return out
-}
-
 // slotKey returns the number of a task's slot, or the name of its node if it has none.
 func slotKey(t *controlv1.TaskView) string {
 	if t.GetTask().GetSlot() == 0 {
@@ -312,28 +292,12 @@ func slotKey(t *controlv1.TaskView) string {
 	return strconv.FormatUint(t.GetTask().GetSlot(), 10)
 }
 
-// moreRelevant reports whether a is more relevant for its slot than b. A task that should run
-// comes first, then one of the target revision, then one that serves beside its successor, then the newest.
-func (v *View) moreRelevant(a, b *controlv1.TaskView) bool {
-	x, y := a.GetTask(), b.GetTask()
-	if p, q := x.GetDesired() <= taskstate.Running, y.GetDesired() <= taskstate.Running; p != q {
-		return p
-	}
-	if p, q := v.hasTargetRevision(x), v.hasTargetRevision(y); p != q {
-		return p
-	}
-	if p, q := serves(a) && formatter.IsSuccessor(y), serves(b) && formatter.IsSuccessor(x); p != q {
-		return p
-	}
-	return cmp.Or(cmp.Compare(x.GetCreatedIndex(), y.GetCreatedIndex()), cmp.Compare(string(x.GetId()), string(y.GetId()))) > 0
-}
-
 func (v *View) hasTargetRevision(t *modelv1.Task) bool {
 	svc := v.service.GetService()
 	return !v.goal.Update || t.GetRevision() == cmp.Or(svc.GetTarget(), svc.GetCurrent())
 }
 
-func (v *View) slot(t *controlv1.TaskView) Slot {
+func (v *View) slot(t *controlv1.TaskView, final bool) Slot {
 	task := t.GetTask()
 	s := Slot{State: task.GetStatus().GetState(), Error: task.GetStatus().GetError(), Pull: formatter.PullProgress(t.GetPull())}
 	if s.Error == "" && s.State <= taskstate.Pending {
@@ -346,7 +310,7 @@ func (v *View) slot(t *controlv1.TaskView) Slot {
 		s.step = formatter.SuccessorStep(t)
 		s.handover = v.service.GetService().GetSpec().GetName() + "." + slotKey(t) + ": " + s.step
 	}
-	s.final = v.hasTargetRevision(task) && v.isFinal(task)
+	s.final = v.hasTargetRevision(task) && final
 	s.done = s.State == taskstate.Running && t.GetUnknownSince() == 0 && v.hasTargetRevision(task) || s.final && s.State == taskstate.Complete
 	if s.Error == "" && s.State == taskstate.Complete && !s.done {
 		s.Error = "its program has ended"

@@ -68,14 +68,14 @@ func (p *planner) leaving(n Node) Prospect {
 }
 
 // drainProgress returns the progress of s while tasks leave their nodes. A slot that waits for room takes no turn from the others.
-func (p *planner) drainProgress(s *slot) progress {
-	switch t := s.incumbent; {
-	case !t.leaves() && (s.interrupted() && p.betweenTasks(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor.placed():
+func (p *planner) drainProgress(s *plannedSlot) progress {
+	switch t := s.Incumbent; {
+	case !t.Leaves() && (s.interrupted() && p.betweenTasks(s) || t.Runs() && p.pausesAfter(t.RanAt)), t.Leaves() && s.Successor.Placed():
 		return inProgress
-	case !t.leaves():
+	case !t.Leaves():
 		return done
-	case s.successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
-		s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
+	case s.Successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
+		s.Attempt.EndedByItself() && !p.reached(s.Attempt.ObservedAt+drainRetryPause):
 		return postponed
 	}
 	return waiting

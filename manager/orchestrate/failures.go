@@ -1,69 +1,17 @@
 package orchestrate
 
 import (
-	"bytes"
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const (
-	// FailureWindow is the time for which a failure counts against a node. A rejection also counts until a task of
-	// its slot has run.
-	FailureWindow = 5 * time.Minute
-	// failureLimit is the number of failures that make a node a last choice. One rejection does that too.
-	failureLimit = 5
-	// maxFailedNodes limits the nodes in a memory. The oldest failure is forgotten.
-	maxFailedNodes = 16
-)
-
-// failures returns the failures that t remembers, and its own. The caller must not change them.
-func (t *Task) failures() []*modelv1.TaskFailures {
-	if !t.endedByItself() || t.Observed == taskstate.Complete {
-		return t.recentFailures()
-	}
-	own := &modelv1.TaskFailures{Node: t.Node.Bytes(), Count: 1, At: t.ObservedAt, Rejected: t.Observed == taskstate.Rejected}
-	var all []*modelv1.TaskFailures
-	for _, f := range t.recentFailures() {
-		if !bytes.Equal(f.GetNode(), own.GetNode()) {
-			all = append(all, f)
-		} else if !expired(f, own.GetAt()) {
-			own.Count += f.GetCount()
-		}
-	}
-	return lastOf(append(all, own), maxFailedNodes)
-}
-
-// recentFailures returns the remembered failures that still counted at the last report of t.
-func (t *Task) recentFailures() []*modelv1.TaskFailures {
-	return slices.DeleteFunc(slices.Clone(t.Memory.GetFailures()), func(f *modelv1.TaskFailures) bool {
-		return expired(f, t.ObservedAt) && (!f.GetRejected() || t.RanAt != 0)
-	})
-}
-
-func expired(f *modelv1.TaskFailures, now int64) bool { return f.GetAt() <= now-int64(FailureWindow) }
-
-// failures returns the last failure on each node that the tasks of s with the revision remember, oldest first.
-func (s *slot) failures(revision uint64) (all []*modelv1.TaskFailures) {
-	for _, t := range [...]*Task{s.incumbent, s.attempt, s.successor} {
-		if t != nil && t.Revision == revision {
-			all = append(all, t.failures()...)
-		}
-	}
-	slices.SortStableFunc(all, func(a, b *modelv1.TaskFailures) int { return cmp.Compare(a.GetAt(), b.GetAt()) })
-	var last []*modelv1.TaskFailures
-	for i, f := range all {
-		if !slices.ContainsFunc(all[i+1:], func(later *modelv1.TaskFailures) bool { return bytes.Equal(later.GetNode(), f.GetNode()) }) {
-			last = append(last, f)
-		}
-	}
-	return lastOf(last, maxFailedNodes)
-}
+// failureLimit is the number of failures that make a node a last choice. One rejection does that too.
+const failureLimit = 5
 
 // A failureTally sums the failures of one revision in all slots.
 type failureTally struct {
@@ -108,7 +56,7 @@ func (p *planner) findLastChoices() {
 func (p *planner) forgetRejections(revision uint64, rejectedAt map[id.ID]int64) {
 	var oldest int64
 	for i := range p.slots {
-		if t := p.slots[i].incumbent; t.runs() && t.Revision == revision {
+		if t := p.slots[i].Incumbent; t.Runs() && t.Revision == revision {
 			oldest = min(cmp.Or(oldest, t.CreatedAt), t.CreatedAt)
 			if rejectedAt[t.Node] <= t.RanAt {
 				delete(rejectedAt, t.Node)
@@ -122,7 +70,7 @@ func (p *planner) forgetRejections(revision uint64, rejectedAt map[id.ID]int64) 
 func (p *planner) startingTasks(revision uint64) map[id.ID]int {
 	count := make(map[id.ID]int)
 	for i := range p.Tasks {
-		if t := &p.Tasks[i]; t.Revision == revision && t.placed() && !t.runs() {
+		if t := &p.Tasks[i]; t.Revision == revision && t.Placed() && !t.Runs() {
 			count[t.Node]++
 		}
 	}
@@ -130,28 +78,28 @@ func (p *planner) startingTasks(revision uint64) map[id.ID]int {
 }
 
 // tallyFailures adds the failures of s that still count.
-func (p *planner) tallyFailures(s *slot, tallies map[uint64]*failureTally) {
+func (p *planner) tallyFailures(s *plannedSlot, tallies map[uint64]*failureTally) {
 	var counted []uint64
-	for _, t := range [...]*Task{s.successor, s.attempt, s.incumbent} {
-		if t == nil || t.Memory == nil && !t.endedByItself() || slices.Contains(counted, t.Revision) {
+	for _, t := range [...]*Task{s.Successor, s.Attempt, s.Incumbent} {
+		if t == nil || t.Memory == nil && !t.EndedByItself() || slices.Contains(counted, t.Revision) {
 			continue
 		}
 		counted = append(counted, t.Revision)
 		if tallies[t.Revision] == nil {
 			tallies[t.Revision] = &failureTally{count: make(map[id.ID]uint32), failedAt: make(map[id.ID]int64), rejectedAt: make(map[id.ID]int64)}
 		}
-		tally, failures := tallies[t.Revision], s.failures(t.Revision)
-		hasNotRun := t.RanAt == 0 && t.wanted() && t.Observed != taskstate.Complete
+		tally, failures := tallies[t.Revision], s.Failures(t.Revision)
+		hasNotRun := t.RanAt == 0 && t.Wanted() && t.Observed != taskstate.Complete
 		for _, f := range failures {
 			node, _ := id.FromBytes(f.GetNode()) // a zero id matches no node
-			switch recent := !expired(f, p.now); {
+			switch recent := !slot.Expired(f, p.now); {
 			case f.GetRejected() && (recent || hasNotRun):
 				tally.rejectedAt[node] = max(tally.rejectedAt[node], f.GetAt())
 			case recent:
 				tally.count[node], tally.failedAt[node] = tally.count[node]+f.GetCount(), max(tally.failedAt[node], f.GetAt())
 			}
 		}
-		if len(failures) == maxFailedNodes && t.wanted() && t.Observed == taskstate.Rejected {
+		if len(failures) == slot.MaxFailedNodes && t.Wanted() && t.Observed == taskstate.Rejected {
 			tally.overflow = t.Node
 		}
 	}

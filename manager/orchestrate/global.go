@@ -16,24 +16,24 @@ func (p *planner) selectNodeSlots() {
 		s.wanted = p.wantsSlot(s)
 	}
 	for node := range p.Nodes {
-		if s := (slot{node: node}); !seen[node] && p.wantsSlot(&s) {
-			p.slots = append(p.slots, slot{node: node, wanted: true})
+		if s := (plannedSlot{node: node}); !seen[node] && p.wantsSlot(&s) {
+			p.slots = append(p.slots, plannedSlot{node: node, wanted: true})
 		}
 	}
-	slices.SortFunc(p.slots, func(a, b slot) int { return id.Compare(a.node, b.node) })
+	slices.SortFunc(p.slots, func(a, b plannedSlot) int { return id.Compare(a.node, b.node) })
 }
 
 // skipped reports whether an update leaves the slot out for now, because its node gets no task of the target revision.
-func (p *planner) skipped(s *slot) bool { return p.refuses(s, p.svc.GetTarget()) }
+func (p *planner) skipped(s *plannedSlot) bool { return p.refuses(s, p.svc.GetTarget()) }
 
 // refuses reports whether the slot belongs to a node that gets no new task of the revision.
-func (p *planner) refuses(s *slot, revision uint64) bool {
+func (p *planner) refuses(s *plannedSlot, revision uint64) bool {
 	return p.global() && p.nodeRefusal(revision, s.node, p.needsOwnRoom(s, revision)) != ""
 }
 
 // needsOwnRoom reports whether a new task of the revision is the first one of s, or would start beside the incumbent.
-func (p *planner) needsOwnRoom(s *slot, revision uint64) bool {
-	replaces := s.incumbent.live() && s.incumbent.Revision != revision && s.successor == nil && !s.stopping
+func (p *planner) needsOwnRoom(s *plannedSlot, revision uint64) bool {
+	replaces := s.Incumbent.Live() && s.Incumbent.Revision != revision && s.Successor == nil && !s.stopping
 	return len(s.tasks) == 0 || replaces && p.rollout.Role == roleOverlapping
 }
 
@@ -56,8 +56,8 @@ func (p *planner) nodeRefusal(revision uint64, node id.ID, ownRoom bool) string 
 
 // wantsSlot reports whether a global service has a task on the node of s. A node that refuses only the target revision, for example
 // for lack of room, has one of the revision of its slot.
-func (p *planner) wantsSlot(s *slot) bool {
-	if !p.skipped(s) || s.incumbent.leaves() {
+func (p *planner) wantsSlot(s *plannedSlot) bool {
+	if !p.skipped(s) || s.Incumbent.Leaves() {
 		return true
 	}
 	own, target := p.ownRevision(s), p.svc.GetTarget()

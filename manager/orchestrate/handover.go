@@ -3,23 +3,24 @@ package orchestrate
 import (
 	"cmp"
 
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // planSlot adds the changes that a wanted slot needs now to the answer.
-func (p *planner) planSlot(s *slot) {
+func (p *planner) planSlot(s *plannedSlot) {
 	plan := &SlotPlan{Slot: s.number, Node: s.node}
 	switch {
-	case s.successor != nil:
+	case s.Successor != nil:
 		p.handOver(s, plan)
 	case s.hasTurn:
 		p.beginHandover(s, plan)
-	case !s.incumbent.live():
+	case !s.Incumbent.Live():
 		p.restart(s, plan)
 	}
 	for i := range s.tasks {
-		if t := &s.tasks[i]; t.wanted() && !p.stillNeeded(s, t) {
+		if t := &s.tasks[i]; t.Wanted() && !p.stillNeeded(s, t) {
 			plan.shutdown(t)
 		}
 	}
@@ -27,56 +28,56 @@ func (p *planner) planSlot(s *slot) {
 }
 
 // beginHandover uses the turn of a slot without a successor.
-func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
-	old, role := s.incumbent, p.rollout.Role
-	if t := s.attempt; t != nil && t.held() && t.wanted() && t.class != dead && !t.Node.IsZero() {
+func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
+	old, role := s.Incumbent, p.rollout.Role
+	if t := s.Attempt; t != nil && t.Held() && t.Wanted() && t.Class != slot.Dead && !t.Node.IsZero() {
 		return // this plan shuts it down, and the next one can use its room
 	}
 	revision := p.successorRevision(s)
-	if role != roleIncumbent && (old.placed() || !old.live() && p.outdated(s)) { // a task without a node has nothing to lose
+	if role != roleIncumbent && (old.Placed() || !old.Live() && p.outdated(s)) { // a task without a node has nothing to lose
 		p.create(s, plan, revision, role)
 		return
 	}
-	if old.live() {
+	if old.Live() {
 		p.stopIncumbent(s)
 	}
-	if !old.live() && !s.stopping {
+	if !old.Live() && !s.stopping {
 		p.create(s, plan, revision, roleIncumbent)
 	}
 }
 
 // handOver takes the next step in a slot with a successor: it stops the incumbent, or lets the successor take over.
-func (p *planner) handOver(s *slot, plan *SlotPlan) {
-	old, next := s.incumbent, s.successor
-	if old.live() && p.prepared(next) && !p.mustWait(s) {
+func (p *planner) handOver(s *plannedSlot, plan *SlotPlan) {
+	old, next := s.Incumbent, s.Successor
+	if old.Live() && p.prepared(next) && !p.mustWait(s) {
 		p.stopIncumbent(s)
 	}
 	switch {
-	case old.live(), p.mustWait(s):
-	case next.inferred: // the next plan infers that it has taken over
+	case old.Live(), p.mustWait(s):
+	case next.Inferred: // the next plan infers that it has taken over
 	case p.prepared(next), next.Revision == p.nextRevision(s):
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running, Interrupted: s.interrupted()})
-		s.incumbent, s.successor = next, nil
-	case !next.placed(), !old.endedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
+		s.Incumbent, s.Successor = next, nil
+	case !next.Placed(), !old.EndedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
 		p.restart(s, plan)
 	}
 }
 
 // mustWait reports whether the successor of s is held, and cannot be released because another container may still run.
-func (p *planner) mustWait(s *slot) bool {
-	return s.successor.held() && (s.stopping || p.AwaitsLeases)
+func (p *planner) mustWait(s *plannedSlot) bool {
+	return s.Successor.Held() && (s.stopping || p.AwaitsLeases)
 }
 
 // prepared reports whether the incumbent can stop for the successor t.
 func (p *planner) prepared(t *Task) bool {
-	return p.serves(t) || t.held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
+	return p.serves(t) || t.Held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
 }
 
 // stopIncumbent evicts the live incumbent of s, unless that is one interruption too many. A task on a silent node may
 // still serve, and its successor cannot start before that node is back or down, so it stays.
-func (p *planner) stopIncumbent(s *slot) {
-	old := s.incumbent
-	if old.runs() && !s.successor.runs() {
+func (p *planner) stopIncumbent(s *plannedSlot) {
+	old := s.Incumbent
+	if old.Runs() && !s.Successor.Runs() {
 		if !p.serves(old) || !p.mayInterrupt(s) {
 			return
 		}
@@ -84,30 +85,30 @@ func (p *planner) stopIncumbent(s *slot) {
 		old.Interrupted = p.Remembers // older managers do not know the field
 	}
 	if old == s.moved {
-		old.stopReason = cmp.Or(old.stopReason, "moved to balance the nodes")
+		old.StopReason = cmp.Or(old.StopReason, "moved to balance the nodes")
 	}
-	old.class, s.stopping = evicted, s.stopping || !old.Node.IsZero()
+	old.Class, s.stopping = slot.Evicted, s.stopping || !old.Node.IsZero()
 }
 
 // needsSuccessor reports whether the successor of s is still the one that the slot needs.
-func (p *planner) needsSuccessor(s *slot) bool {
-	old, next := s.incumbent, s.successor
+func (p *planner) needsSuccessor(s *plannedSlot) bool {
+	old, next := s.Incumbent, s.Successor
 	switch {
 	case p.overtaken(s):
 		return false
-	case !old.live() && next.Revision == p.nextRevision(s): // it is what a restart would create
+	case !old.Live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
-	case !next.placed(): // nothing is lost with it, so it must be exactly what the slot would get now
+	case !next.Placed(): // nothing is lost with it, so it must be exactly what the slot would get now
 		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.rollout.Role
-	case old.live() && next.held() && !p.mayRelease(s):
+	case old.Live() && next.Held() && !p.mayRelease(s):
 		return false
-	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.leaves() || p.prepared(next)): // of the update; no drain waits for it
+	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.Leaves() || p.prepared(next)): // of the update; no drain waits for it
 		return true
 	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false
-	case !old.live(), next.runs(): // the slot has nothing better
+	case !old.Live(), next.Runs(): // the slot has nothing better
 		return true
-	case old.leaves(): // of a drain; it leaves its room to a later task of the service that has no node
+	case old.Leaves(): // of a drain; it leaves its room to a later task of the service that has no node
 		return next.CreatedIndex >= p.newestUnplaced
 	}
 	return old == s.moved
@@ -115,53 +116,53 @@ func (p *planner) needsSuccessor(s *slot) bool {
 
 // mayRelease reports whether the service and the node still allow the held successor of s to start. One from before a restore
 // can have addresses that it may not use.
-func (p *planner) mayRelease(s *slot) bool {
-	next := s.successor
+func (p *planner) mayRelease(s *plannedSlot) bool {
+	next := s.Successor
 	return p.rollout.Role == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
 }
 
 // overtaken reports whether the successor of an exclusive slot is about to take over from a newer task. It must not, because
 // its fencing token is the lower one. Until then it pulls the image for the next successor.
-func (p *planner) overtaken(s *slot) bool {
-	old, next := s.incumbent, s.successor
+func (p *planner) overtaken(s *plannedSlot) bool {
+	old, next := s.Incumbent, s.Successor
 	return p.Service.GetSpec().GetExclusive() && old != nil && old.CreatedIndex > next.CreatedIndex &&
 		(next.Observed >= taskstate.Ready || next.Revision == p.nextRevision(s))
 }
 
 // abandonSuccessor evicts the successor of s.
-func (s *slot) abandonSuccessor() {
-	next := s.successor
-	s.stopping = s.stopping || next.placed() && !next.held()
-	next.class, s.attempt, s.successor = evicted, next, nil
+func (s *plannedSlot) abandonSuccessor() {
+	next := s.Successor
+	s.stopping = s.stopping || next.Placed() && !next.Held()
+	next.Class, s.Attempt, s.Successor = slot.Evicted, next, nil
 }
 
 // stillNeeded reports whether the wanted task t stays so. A task that ended by itself does until its slot gets the next one.
-func (p *planner) stillNeeded(s *slot, t *Task) bool {
+func (p *planner) stillNeeded(s *plannedSlot, t *Task) bool {
 	switch t {
-	case s.incumbent, s.successor:
-		return t.class == live || t.class == dead
-	case s.attempt:
+	case s.Incumbent, s.Successor:
+		return t.Class == slot.Live || t.Class == slot.Dead
+	case s.Attempt:
 		retried := p.due(s) && t.Revision == p.successorRevision(s) || p.outdated(s) && t.Revision == p.svc.GetTarget()
-		return retried && t.class == dead && t.endedByItself() && s.successor == nil
+		return retried && t.Class == slot.Dead && t.EndedByItself() && s.Successor == nil
 	}
 	return false
 }
 
 // create adds a new task to the plan of s. It replaces the task before it in the same role.
-func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
+func (p *planner) create(s *plannedSlot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
 	if plan.Create = revision; p.Remembers {
-		plan.Role, plan.Memory = role, p.memoryFor(s, revision)
+		plan.Role, plan.Memory = role, p.reader.MemoryFor(&s.Slot, revision)
 		plan.Interrupted = role == roleIncumbent && s.interrupted()
 	}
-	before := s.attempt
+	before := s.Attempt
 	if role == roleIncumbent {
-		before = s.incumbent
+		before = s.Incumbent
 	}
 	if before != nil {
-		before.class = evicted
+		before.Class = slot.Evicted
 	}
 }
 
 func (plan *SlotPlan) shutdown(t *Task) {
-	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.stopReason, Interrupted: t.Interrupted})
+	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.StopReason, Interrupted: t.Interrupted})
 }

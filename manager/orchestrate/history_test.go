@@ -90,7 +90,7 @@ func (h *history) plan() bool {
 	now := h.tick()
 	for i := range h.Tasks {
 		t := &h.Tasks[i]
-		t.MayRun = t.MayRun && !t.ended() && !h.Nodes[t.Node].down()
+		t.MayRun = t.MayRun && !t.Ended() && !h.Nodes[t.Node].down()
 	}
 	r := h.planWithAndWithoutHistory()
 	if len(r.Slots) > 0 || r.Service != nil {
@@ -140,7 +140,7 @@ func (h *history) planWithAndWithoutHistory() Result {
 		h.t.Fatalf("with a history of 1, the plan is\n%s %v, want\n%s %v", describe(other), other.LastChoices, describe(r), r.LastChoices)
 	}
 	for _, t := range short.Tasks {
-		h.deleted[t.ID] = (t.ended() || t.Node.IsZero()) && t.Desired == taskstate.Shutdown && !slices.Contains(other.Needed, t.ID)
+		h.deleted[t.ID] = (t.Ended() || t.Node.IsZero()) && t.Desired == taskstate.Shutdown && !slices.Contains(other.Needed, t.ID)
 	}
 	return r
 }
@@ -152,13 +152,13 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 	}
 	n := h.Nodes[t.Node]
 	switch {
-	case u.Desired == taskstate.Running && t.held():
+	case u.Desired == taskstate.Running && t.Held():
 		if beside(func(o Task) bool {
-			return !o.ended() && !o.held() && !o.Node.IsZero() && !h.Nodes[o.Node].down() && (o.MayRun || !h.Service.GetSpec().GetExclusive())
+			return !o.Ended() && !o.Held() && !o.Node.IsZero() && !h.Nodes[o.Node].down() && (o.MayRun || !h.Service.GetSpec().GetExclusive())
 		}) {
 			h.t.Fatalf("task %+v is released while another one may run", t)
 		}
-		if h.Service.GetSpec().GetExclusive() && beside(func(o Task) bool { return !o.held() && o.CreatedIndex > t.CreatedIndex }) {
+		if h.Service.GetSpec().GetExclusive() && beside(func(o Task) bool { return !o.Held() && o.CreatedIndex > t.CreatedIndex }) {
 			h.t.Fatalf("task %+v is released after one with a higher fencing token", t)
 		}
 	case u.Desired == taskstate.Shutdown && h.serves(t) && (!n.drained() || n.LeaveBy > h.Now.UnixNano()) && (t.MayRun || !h.Service.GetSpec().GetExclusive()):
@@ -177,7 +177,7 @@ func (h *history) checkRevision(plan SlotPlan) {
 	var last *Task
 	for i := range h.Tasks {
 		t := &h.Tasks[i]
-		if sameSlot(*t, Task{Slot: plan.Slot, Node: plan.Node}) && t.Role == roleIncumbent && t.Desired < taskstate.Remove && (last == nil || t.wanted() || !last.wanted() && t.DesiredAt >= last.DesiredAt) {
+		if sameSlot(*t, Task{Slot: plan.Slot, Node: plan.Node}) && t.Role == roleIncumbent && t.Desired < taskstate.Remove && (last == nil || t.Wanted() || !last.Wanted() && t.DesiredAt >= last.DesiredAt) {
 			last = t
 		}
 	}
@@ -209,7 +209,7 @@ func (h *history) create(plan SlotPlan, named id.ID) {
 	default:
 		t.Node = nodeN(3)
 	}
-	if t.MayRun = h.Service.GetSpec().GetExclusive() && !t.Node.IsZero(); t.held() {
+	if t.MayRun = h.Service.GetSpec().GetExclusive() && !t.Node.IsZero(); t.Held() {
 		t.Desired = taskstate.Ready
 	}
 	h.Tasks = append(h.Tasks, t)
@@ -219,9 +219,9 @@ func (h *history) create(plan SlotPlan, named id.ID) {
 func (h *history) act(t *Task) bool {
 	next, fault := min(t.Desired, taskstate.Shutdown), h.faults[t.Revision]
 	switch {
-	case t.ended(), !h.Nodes[t.Node].ready():
+	case t.Ended(), !h.Nodes[t.Node].ready():
 		return false
-	case !t.wanted():
+	case !t.Wanted():
 	case fault == taskstate.Rejected, fault == taskstate.Pending:
 		next = taskstate.Rejected
 	case t.Observed < taskstate.Ready: // also a task that is not held
@@ -232,7 +232,7 @@ func (h *history) act(t *Task) bool {
 		return false
 	}
 	if t.Observed, t.ObservedAt = next, h.tick(); next == taskstate.Running {
-		t.RanAt, t.Interrupted = t.ObservedAt, t.Interrupted && !t.wanted()
+		t.RanAt, t.Interrupted = t.ObservedAt, t.Interrupted && !t.Wanted()
 	}
 	return true
 }
@@ -333,7 +333,7 @@ func TestEachStepOfAHistoryKeepsTheInvariants(t *testing.T) {
 			want = len(h.Nodes)
 		}
 		got := h.count(func(t Task) bool { return h.serves(t) && t.Revision == h.Service.GetTarget() })
-		if others := h.count(func(t Task) bool { return t.wanted() }) - got; got != want || others != 0 || h.Service.GetCurrent() != h.Service.GetTarget() {
+		if others := h.count(func(t Task) bool { return t.Wanted() }) - got; got != want || others != 0 || h.Service.GetCurrent() != h.Service.GetTarget() {
 			t.Errorf("%d tasks run the target beside %d others, want %d and none: %v", got, others, want, h.Service)
 		}
 	})

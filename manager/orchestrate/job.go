@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -132,7 +133,7 @@ func (p *jobPlanner) selectJobNodes() {
 	seen := make(map[id.ID]bool, len(p.slots))
 	for i := range p.slots {
 		s := &p.slots[i]
-		seen[s.Node], s.wanted = true, p.inRun(s.Node) || s.tasks[len(s.tasks)-1].leaves()
+		seen[s.Node], s.wanted = true, p.inRun(s.Node) || s.tasks[len(s.tasks)-1].Leaves()
 	}
 	for node := range p.Nodes {
 		if !seen[node] && p.inRun(node) {
@@ -176,16 +177,16 @@ func (p *jobPlanner) classifyJobSlot(s *jobSlot) {
 	needed := s.wanted && s.state != completed
 	for i := range s.tasks {
 		t := &s.tasks[i]
-		if t.class > lost {
+		if t.Class > slot.Lost {
 			p.busy++
 			s.state = max(s.state, active)
 		}
-		if t.live() && needed && t.Run == p.run.GetNumber() {
+		if t.Live() && needed && t.Run == p.run.GetNumber() {
 			needed = false
 			continue
 		}
-		if t.class != dead && t.wanted() {
-			s.Updates = append(s.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: cmp.Or(t.stopReason, p.stopReason(t))})
+		if t.Class != slot.Dead && t.Wanted() {
+			s.Updates = append(s.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: cmp.Or(t.StopReason, p.stopReason(t))})
 		}
 	}
 	if s.state == open && len(run) > 0 {
@@ -194,7 +195,7 @@ func (p *jobPlanner) classifyJobSlot(s *jobSlot) {
 }
 
 // succeeded reports whether t has completed before a manager asked it to stop.
-func succeeded(t Task) bool { return t.Observed == taskstate.Complete && t.endedByItself() }
+func succeeded(t Task) bool { return t.Observed == taskstate.Complete && t.EndedByItself() }
 
 // stopReason explains why a task on a usable node must stop.
 func (p *jobPlanner) stopReason(t *Task) string {
@@ -209,11 +210,11 @@ func (p *jobPlanner) stopReason(t *Task) string {
 
 // retry decides about the next task after the last one of the run has ended without success.
 func (p *jobPlanner) retry(s *jobSlot, last *Task) {
-	if !last.endedByItself() {
+	if !last.EndedByItself() {
 		p.keep(last)
 		return
 	}
-	at, again := p.restartTime(last)
+	at, again := p.reader.RestartTime(last)
 	if s.retryAt = at; !again {
 		s.state = failed
 	}
@@ -239,9 +240,9 @@ func (p *jobPlanner) createTasks() {
 
 // createTask adds a task of the run to the plan of s. Of an earlier run it remembers only the nodes that have failed.
 func (p *jobPlanner) createTask(s *jobSlot) {
-	var before slot
+	var before plannedSlot
 	if n := len(s.tasks); n > 0 {
-		before.incumbent = &s.tasks[n-1]
+		before.Incumbent = &s.tasks[n-1]
 	}
 	p.create(&before, &s.SlotPlan, p.revision(), roleIncumbent)
 	s.Run = p.run.GetNumber()
@@ -250,7 +251,7 @@ func (p *jobPlanner) createTask(s *jobSlot) {
 		s.Memory = &modelv1.SlotMemory{Failures: s.Memory.GetFailures()}
 	}
 	for i := range run {
-		if t := &run[i]; t.wanted() && t.ended() {
+		if t := &run[i]; t.Wanted() && t.Ended() {
 			s.shutdown(t)
 		}
 	}

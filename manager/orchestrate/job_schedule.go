@@ -121,7 +121,7 @@ func (p *jobPlanner) onlyRetries() (found bool) {
 			return false
 		}
 		last := &run[len(run)-1]
-		if stale := last.live() && !last.placed() && last.Revision != p.svc.GetTarget(); !stale && p.recall(last).GetEnds() == 0 {
+		if stale := last.Live() && !last.Placed() && last.Revision != p.svc.GetTarget(); !stale && p.reader.Recall(last).GetEnds() == 0 {
 			return false
 		}
 		found = true
@@ -133,7 +133,7 @@ func (p *jobPlanner) onlyRetries() (found bool) {
 func (p *jobPlanner) endRetries() {
 	p.overdue = true
 	for i := range p.Tasks {
-		if p.Tasks[i].placed() {
+		if p.Tasks[i].Placed() {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -58,10 +59,10 @@ func TestRestartDelaysAndAttemptsNeedNoHistory(t *testing.T) {
 		{"reboots use no attempt", &modelv1.RestartPolicy{Delay: second, MaxAttempts: 2}, []time.Duration{s, reboot, reboot, reboot, s, s}, []time.Duration{s, 0, 0, 0, s, -1}},
 		{"a window", &modelv1.RestartPolicy{Delay: second, MaxAttempts: 1, Window: 60 * second}, []time.Duration{s, 60 * s, 60 * s, s}, []time.Duration{s, s, s, -1}},
 	} {
-		slot := newForgetfulSlot(tt.policy)
+		s := newForgetfulSlot(tt.policy)
 		var got []time.Duration
 		for _, ran := range tt.runs {
-			_, delay := slot.end(ran, func(t *Task) { t.HostLost = ran == reboot })
+			_, delay := s.end(ran, func(t *Task) { t.HostLost = ran == reboot })
 			got = append(got, delay)
 		}
 		if !slices.Equal(got, tt.delays) {
@@ -72,14 +73,14 @@ func TestRestartDelaysAndAttemptsNeedNoHistory(t *testing.T) {
 
 func TestANodeIsALastChoiceAfterFiveFailures(t *testing.T) {
 	t.Parallel()
-	slot := newForgetfulSlot(&modelv1.RestartPolicy{Delay: second})
+	s := newForgetfulSlot(&modelv1.RestartPolicy{Delay: second})
 	for i := 1; i <= failureLimit; i++ {
-		if r, _ := slot.end(time.Second); (r.LastChoices[1][nodeN(1)] != 0) != (i == failureLimit) {
+		if r, _ := s.end(time.Second); (r.LastChoices[1][nodeN(1)] != 0) != (i == failureLimit) {
 			t.Errorf("after %d failures, the last choices are %v", i, r.LastChoices)
 		}
 	}
-	slot.Now = slot.Now.Add(FailureWindow)
-	if got := Plan(slot.Situation).LastChoices; len(got) != 0 {
+	s.Now = s.Now.Add(slot.FailureWindow)
+	if got := Plan(s.Situation).LastChoices; len(got) != 0 {
 		t.Errorf("after the window, the last choices are %v, want none", got)
 	}
 }
@@ -88,16 +89,16 @@ func TestANodeIsALastChoiceAfterFiveFailures(t *testing.T) {
 // than the failure window.
 func TestARejectedSlotReachesEachNode(t *testing.T) {
 	t.Parallel()
-	for _, count := range []int{3, 3 * maxFailedNodes} {
-		slot := newForgetfulSlot(&modelv1.RestartPolicy{Delay: 2 * int64(FailureWindow)})
+	for _, count := range []int{3, 3 * slot.MaxFailedNodes} {
+		s := newForgetfulSlot(&modelv1.RestartPolicy{Delay: 2 * int64(slot.FailureWindow)})
 		for n := 1; n <= count; n++ {
-			slot.Nodes[nodeN(n)] = Node{ID: nodeN(n), State: modelv1.NodeState_NODE_STATE_READY}
+			s.Nodes[nodeN(n)] = Node{ID: nodeN(n), State: modelv1.NodeState_NODE_STATE_READY}
 		}
 		tried := make(map[id.ID]bool)
 		for range count {
-			tried[slot.Tasks[0].Node] = true
-			r, _ := slot.end(0, observed(taskstate.Rejected))
-			slot.Tasks[0].Node = slices.MinFunc(slices.Collect(maps.Keys(slot.Nodes)), func(a, b id.ID) int {
+			tried[s.Tasks[0].Node] = true
+			r, _ := s.end(0, observed(taskstate.Rejected))
+			s.Tasks[0].Node = slices.MinFunc(slices.Collect(maps.Keys(s.Nodes)), func(a, b id.ID) int {
 				return cmp.Or(cmp.Compare(r.LastChoices[1][a], r.LastChoices[1][b]), id.Compare(a, b))
 			})
 		}

@@ -21,7 +21,7 @@ func MoveTasks(s *modelv1.Service, moves []*modelv1.TaskMove, now int64) {
 
 // A move replaces the task moved of a slot by one on the node to.
 type move struct {
-	*slot
+	*plannedSlot
 	to id.ID
 }
 
@@ -39,18 +39,18 @@ func (p *planner) advanceMoves() {
 		next := m.to
 		if t := p.failedMove(m); t != nil {
 			if next = m.moved.Node; t.Node != next {
-				t.stopReason = phrase.FailedMove
+				t.StopReason = phrase.FailedMove
 			}
 		}
 		if p.stays(m, halted) {
 			m.moved = nil
 			continue
 		}
-		if m.failure == nil && m.incumbent.live() && m.incumbent.Node == m.to {
+		if m.failure == nil && m.Incumbent.Live() && m.Incumbent.Node == m.to {
 			moved++
 		}
-		m.hasTurn, p.result.Nodes[m.number] = p.returns(m.slot), next
-		ended, last = ended && p.moveProgress(m.slot) == done, max(last, p.triedAt(m.slot))
+		m.hasTurn, p.result.Nodes[m.number] = p.returns(m.plannedSlot), next
+		ended, last = ended && p.moveProgress(m.plannedSlot) == done, max(last, p.triedAt(m.plannedSlot))
 	}
 	if ended && !p.monitors(last) {
 		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, len(moves), failure))
@@ -65,7 +65,7 @@ func (p *planner) findMoves() (moves []move) {
 		next[task], _ = id.FromBytes(m.GetNode())
 	}
 	for _, s := range p.wanted {
-		at := slices.IndexFunc(s.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove && !t.held() })
+		at := slices.IndexFunc(s.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove && !t.Held() })
 		if at >= 0 {
 			s.moved, s.failure = &s.tasks[at], p.firstFailure(s.tasks[at+1:])
 			p.keep(s.moved)
@@ -77,35 +77,35 @@ func (p *planner) findMoves() (moves []move) {
 
 // stays reports whether the planner gives up a move. It gives up none whose task it has stopped, or whose successor runs.
 func (p *planner) stays(m move, halted bool) bool {
-	if !m.moved.live() || m.successor.placed() {
-		return halted && m.moved.wanted() && !m.successor.runs()
+	if !m.moved.Live() || m.Successor.Placed() {
+		return halted && m.moved.Wanted() && !m.Successor.Runs()
 	}
 	return halted || m.failure != nil || p.Accepts != nil && !p.Accepts(m.moved.Revision, m.to)
 }
 
 // returns reports whether the moved task of the slot, or the first one after it, has just failed. The next task starts at
 // once and whatever the restart policy says, because the service had a working task before the move.
-func (p *planner) returns(s *slot) bool {
-	return s.moved != nil && p.failed(s.incumbent) && (s.failure == nil || s.failure == s.incumbent)
+func (p *planner) returns(s *plannedSlot) bool {
+	return s.moved != nil && p.failed(s.Incumbent) && (s.failure == nil || s.failure == s.Incumbent)
 }
 
 // failedMove returns the first new task of m that has failed, or nil. That can have been before a pause. A task from
 // before the moved one was stopped belongs to an earlier update or move.
 func (p *planner) failedMove(m move) *Task {
-	if m.failure == nil && m.incumbent != m.moved && p.returns(m.slot) && m.incumbent.CreatedAt >= m.moved.DesiredAt {
-		return m.incumbent
+	if m.failure == nil && m.Incumbent != m.moved && p.returns(m.plannedSlot) && m.Incumbent.CreatedAt >= m.moved.DesiredAt {
+		return m.Incumbent
 	}
 	return m.failure
 }
 
 // moveProgress returns the progress of the move in a slot. A slot without a move is in progress while it waits for a
 // running task, so that it delays the moves.
-func (p *planner) moveProgress(s *slot) progress {
-	switch t := s.incumbent; {
-	case s.successor != nil, p.returns(s):
-	case t.live() && t == s.moved:
+func (p *planner) moveProgress(s *plannedSlot) progress {
+	switch t := s.Incumbent; {
+	case s.Successor != nil, p.returns(s):
+	case t.Live() && t == s.moved:
 		return waiting
-	case t.runs(), s.failure != nil && (t.live() || t.endedByItself()), p.exhausted(t):
+	case t.Runs(), s.failure != nil && (t.Live() || t.EndedByItself()), p.reader.Exhausted(t):
 		return done
 	}
 	return inProgress
@@ -113,13 +113,13 @@ func (p *planner) moveProgress(s *slot) progress {
 
 // movePace is moveProgress for the parallelism. A move that has failed delays the others until a task runs in its slot
 // again, or the restart policy allows none.
-func (p *planner) movePace(s *slot) progress {
+func (p *planner) movePace(s *plannedSlot) progress {
 	switch {
-	case s.incumbent.leaves():
+	case s.Incumbent.Leaves():
 		return postponed
 	case s.moved == nil:
 		return p.moveProgress(s)
-	case s.failure != nil && !s.incumbent.runs() && !p.exhausted(s.incumbent):
+	case s.failure != nil && !s.Incumbent.Runs() && !p.reader.Exhausted(s.Incumbent):
 		return inProgress
 	}
 	return p.afterPause(s, p.moveProgress(s))

@@ -257,7 +257,7 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 		default:
 			task.Observed = task.Desired
 		}
-		task.ObservedAt, task.MayRun = s.Now.UnixNano(), task.MayRun && !task.ended()
+		task.ObservedAt, task.MayRun = s.Now.UnixNano(), task.MayRun && !task.Ended()
 		task.Interrupted = task.Interrupted && task.Observed != taskstate.Running
 	}
 }
@@ -269,7 +269,7 @@ func checkCapacity(t *rapid.T, s Situation) {
 	runs, tasks := make(map[uint64]bool), make(map[uint64]int)
 	for _, task := range s.Tasks {
 		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
-		if !task.ended() && !task.held() {
+		if !task.Ended() && !task.Held() {
 			tasks[task.Slot]++
 		}
 	}

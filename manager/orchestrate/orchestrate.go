@@ -40,6 +40,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -122,9 +123,10 @@ type planner struct {
 	svc *modelv1.Service
 	// rollout is that of svc.
 	rollout rollout.Rollout
-	slots   []slot
+	reader  slot.Reader
+	slots   []plannedSlot
 	// wanted has the slots that the service needs, in order.
-	wanted []*slot
+	wanted []*plannedSlot
 	// proven is true if a task of the target revision has run for the monitoring time of the update.
 	proven bool
 	// serving and interruptions count the slots that serve and that are interrupted, with the stops that the plan has so far.
@@ -138,6 +140,7 @@ type planner struct {
 
 func newPlanner(s Situation) *planner {
 	p := &planner{Situation: s, now: s.Now.UnixNano(), svc: s.Service}
+	p.reader = slot.Reader{Policy: s.Service.GetSpec().GetRestart(), Now: p.now, Classify: p.classify}
 	p.readRollout()
 	p.group()
 	for i := range p.slots {
@@ -157,7 +160,7 @@ func (p *planner) planService() {
 	}
 	p.giveTurns()
 	for _, s := range p.wanted {
-		p.keep(s.incumbent, s.attempt, s.remembered, s.failure)
+		p.keep(s.Incumbent, s.Attempt, s.Remembered, s.failure)
 		p.planSlot(s)
 	}
 	sortSlotPlans(p.result.Slots)
@@ -181,7 +184,7 @@ func (p *planner) readRollout() {
 // keep adds tasks to the needed ones. It skips nil, and tasks that package reap keeps anyway.
 func (p *planner) keep(tasks ...*Task) {
 	for _, t := range tasks {
-		if t != nil && !t.wanted() {
+		if t != nil && !t.Wanted() {
 			p.result.Needed = append(p.result.Needed, t.ID)
 		}
 	}

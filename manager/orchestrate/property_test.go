@@ -98,7 +98,7 @@ func applyUpdate(t *Task, u TaskUpdate, now int64) {
 		t.Desired, t.DesiredAt = u.Desired, now
 	}
 	t.Reason = cmp.Or(u.Reason, t.Reason)
-	t.Interrupted = (t.Interrupted || u.Interrupted) && (t.Observed != taskstate.Running || !t.wanted())
+	t.Interrupted = (t.Interrupted || u.Interrupted) && (t.Observed != taskstate.Running || !t.Wanted())
 }
 
 // soundNode returns the node for new tasks. A global service gets no slot there.

@@ -22,7 +22,7 @@ func (p *planner) selectSlots() {
 	} else {
 		p.selectNumberedSlots()
 	}
-	p.wanted = make([]*slot, 0, len(p.slots))
+	p.wanted = make([]*plannedSlot, 0, len(p.slots))
 	for i := range p.slots {
 		if s := &p.slots[i]; s.wanted {
 			p.wanted = append(p.wanted, s)
@@ -48,10 +48,10 @@ func (p *planner) removeUnwanted() {
 }
 
 // inUse reports whether the slot has a task whose desired state is not REMOVE.
-func (s *slot) inUse() bool { return cmp.Or(s.incumbent, s.successor, s.attempt) != nil }
+func (s *plannedSlot) inUse() bool { return cmp.Or(s.Incumbent, s.Successor, s.Attempt) != nil }
 
 func (p *planner) selectNumberedSlots() {
-	used := make([]*slot, 0, len(p.slots))
+	used := make([]*plannedSlot, 0, len(p.slots))
 	for i := range p.slots {
 		if p.slots[i].inUse() {
 			used = append(used, &p.slots[i])
@@ -71,13 +71,13 @@ func (p *planner) selectNumberedSlots() {
 
 // sortByWorth sorts slots so that a scale down keeps the first ones: those whose task runs and may stay, evenly
 // spread. The others keep their order.
-func (p *planner) sortByWorth(slots []*slot) {
-	var staying, leaving, idle []*slot
+func (p *planner) sortByWorth(slots []*plannedSlot) {
+	var staying, leaving, idle []*plannedSlot
 	for _, s := range slots {
 		switch {
-		case !s.incumbent.runs():
+		case !s.Incumbent.Runs():
 			idle = append(idle, s)
-		case s.incumbent.leaves():
+		case s.Incumbent.Leaves():
 			leaving = append(leaving, s)
 		default:
 			staying = append(staying, s)
@@ -85,7 +85,7 @@ func (p *planner) sortByWorth(slots []*slot) {
 	}
 	paths := make(map[id.ID][]string)
 	for _, s := range staying {
-		if node := s.incumbent.Node; paths[node] == nil {
+		if node := s.Incumbent.Node; paths[node] == nil {
 			if p.Zones != nil {
 				paths[node] = p.Zones(node)
 			}
@@ -98,30 +98,30 @@ func (p *planner) sortByWorth(slots []*slot) {
 
 // interleave sorts slots so that each prefix is spread as evenly as possible over the values that the paths of their
 // nodes have at level, and within each value over those of the next level. Among equals, lower numbers come first.
-func interleave(slots []*slot, paths map[id.ID][]string, level int) {
-	if len(slots) < 2 || level == len(paths[slots[0].incumbent.Node]) {
+func interleave(slots []*plannedSlot, paths map[id.ID][]string, level int) {
+	if len(slots) < 2 || level == len(paths[slots[0].Incumbent.Node]) {
 		return
 	}
-	groups := make(map[string][]*slot)
+	groups := make(map[string][]*plannedSlot)
 	for _, s := range slots {
-		value := paths[s.incumbent.Node][level]
+		value := paths[s.Incumbent.Node][level]
 		groups[value] = append(groups[value], s)
 	}
-	position := make(map[*slot]int, len(slots))
+	position := make(map[*plannedSlot]int, len(slots))
 	for _, group := range groups {
 		interleave(group, paths, level+1)
 		for i, s := range group {
 			position[s] = i
 		}
 	}
-	slices.SortFunc(slots, func(a, b *slot) int {
+	slices.SortFunc(slots, func(a, b *plannedSlot) int {
 		return cmp.Or(cmp.Compare(position[a], position[b]), cmp.Compare(a.number, b.number))
 	})
 }
 
 // grow adds n slots: the lowest numbers that are not in use.
 func (p *planner) grow(n int) {
-	made := make([]slot, 0, n)
+	made := make([]plannedSlot, 0, n)
 	at := 0
 	for number := uint64(1); n > 0; number++ {
 		for at < len(p.slots) && p.slots[at].number < number {
@@ -129,7 +129,7 @@ func (p *planner) grow(n int) {
 		}
 		switch {
 		case at == len(p.slots) || p.slots[at].number > number:
-			made = append(made, slot{number: number, wanted: true})
+			made = append(made, plannedSlot{number: number, wanted: true})
 			n--
 		case !p.slots[at].wanted:
 			p.slots[at].wanted = true
@@ -137,5 +137,5 @@ func (p *planner) grow(n int) {
 		}
 	}
 	p.slots = append(p.slots, made...)
-	slices.SortFunc(p.slots, func(a, b slot) int { return cmp.Compare(a.number, b.number) })
+	slices.SortFunc(p.slots, func(a, b plannedSlot) int { return cmp.Compare(a.number, b.number) })
 }

@@ -5,23 +5,17 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/slot"
 )
 
-// A slot is one place for a task, with all its known tasks.
-type slot struct {
+// A plannedSlot is one place for a task, with all its known tasks.
+type plannedSlot struct {
+	slot.Slot
 	number uint64
 	node   id.ID
 	tasks  []Task // oldest first
 	wanted bool
 
-	// incumbent has the slot, or had it last. It is nil in a new slot.
-	incumbent *Task
-	// successor is the live task that is to take over, and attempt the last one that has ended before it did.
-	successor, attempt *Task
-	// remembered is the attempt that the successor has replaced. If it were deleted, an older task that is still stopping would
-	// become the attempt.
-	remembered *Task
 	// stopping is true if the container of a task that must end may still run.
 	stopping bool
 	// onFaultyNode is true if a task that has not ended is on a node with a condition.
@@ -55,7 +49,7 @@ func (p *planner) group() {
 			break
 		}
 	}
-	p.slots = make([]slot, 0, min(len(p.Tasks), max(len(p.Nodes), p.replicas())))
+	p.slots = make([]plannedSlot, 0, min(len(p.Tasks), max(len(p.Nodes), p.replicas())))
 	for from := 0; from < len(p.Tasks); {
 		number, node := key(&p.Tasks[from])
 		to := from + 1
@@ -64,53 +58,22 @@ func (p *planner) group() {
 				break
 			}
 		}
-		p.slots = append(p.slots, slot{number: number, node: node, tasks: p.Tasks[from:to]})
+		p.slots = append(p.slots, plannedSlot{number: number, node: node, tasks: p.Tasks[from:to]})
 		from = to
 	}
 }
 
 // readSlot classifies the tasks of s, and finds those that have a part in it.
-func (p *planner) readSlot(s *slot) {
-	p.inferUnstored(s.tasks)
+func (p *planner) readSlot(s *plannedSlot) {
+	s.Slot = p.reader.Read(s.tasks)
 	for i := range s.tasks {
 		t := &s.tasks[i]
-		t.class, t.stopReason = p.classify(t)
-		s.onFaultyNode = s.onFaultyNode || t.class >= stopping && p.Nodes[t.Node].Condition != ""
-		s.stopping = s.stopping || (t.class == stopping || t.class == evicted) && !t.held()
-		s.add(t)
-	}
-	for i := range s.tasks {
-		if t := &s.tasks[i]; t.placed() && !t.held() && t != s.incumbent && t != s.successor {
+		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && p.Nodes[t.Node].Condition != ""
+		s.stopping = s.stopping || (t.Class == slot.Stopping || t.Class == slot.Evicted) && !t.Held()
+		if t.Placed() && !t.Held() && t != s.Incumbent && t != s.Successor {
 			s.stopping = true // planSlot shuts it down
 		}
 	}
-}
-
-// add gives t, which is newer than the tasks before, its part in s.
-func (s *slot) add(t *Task) {
-	switch {
-	case t.Desired == taskstate.Remove:
-		return
-	case t.Role != roleIncumbent && t.live():
-		if s.successor = t; s.attempt != nil && s.attempt.Revision != t.Revision {
-			return
-		}
-		s.remembered = s.attempt
-	case t.Role != roleIncumbent:
-		s.attempt = t
-		return
-	case s.incumbent == nil || t.Run != 0 || !s.incumbent.outlasts(t):
-		s.incumbent = t
-	}
-	if s.attempt != nil && !s.attempt.wanted() { // t remembers it
-		s.attempt = nil
-	}
-}
-
-// outlasts reports whether t was shut down after the newer task o, or not at all although o was. That is so if t has waited as a
-// successor while o was the incumbent.
-func (t *Task) outlasts(o *Task) bool {
-	return !o.wanted() && (t.wanted() || t.DesiredAt > o.DesiredAt)
 }
 
 func compareSlots(a, b SlotPlan) int {

@@ -10,14 +10,14 @@ import (
 // move. While an update lasts, a slot has the choice between its own revision and the target. It prefers the target if it trusts
 // it, and takes the other one if only that can start. Only a successor can try a target without trust, because the old task
 // then still serves.
-func (p *planner) nextRevision(s *slot) uint64 {
+func (p *planner) nextRevision(s *plannedSlot) uint64 {
 	preferred, other := p.ownRevision(s), p.svc.GetTarget()
 	switch {
 	case preferred == other || !p.rollout.SpreadsTarget:
 		return preferred
 	case p.trustsTarget(s):
 		preferred, other = other, preferred
-	case !s.incumbent.leaves():
+	case !s.Incumbent.Leaves():
 		return preferred
 	}
 	if !p.canStart(s, preferred) && p.canStart(s, other) {
@@ -27,18 +27,18 @@ func (p *planner) nextRevision(s *slot) uint64 {
 }
 
 // successorRevision returns the revision of a new task in a handover.
-func (p *planner) successorRevision(s *slot) uint64 {
-	if p.outdated(s) && !s.incumbent.leaves() {
+func (p *planner) successorRevision(s *plannedSlot) uint64 {
+	if p.outdated(s) && !s.Incumbent.Leaves() {
 		return p.svc.GetTarget()
 	}
 	return p.nextRevision(s)
 }
 
 // ownRevision returns the revision of s. A new slot of a replicated service begins with the target, unless the update is paused.
-func (p *planner) ownRevision(s *slot) uint64 {
+func (p *planner) ownRevision(s *plannedSlot) uint64 {
 	switch {
-	case s.incumbent != nil:
-		return s.incumbent.Revision
+	case s.Incumbent != nil:
+		return s.Incumbent.Revision
 	case !p.rollout.SpreadsTarget || p.global():
 		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
 	}
@@ -46,24 +46,24 @@ func (p *planner) ownRevision(s *slot) uint64 {
 }
 
 // trustsTarget reports whether the target has run and has not failed in s, or s has no better choice.
-func (p *planner) trustsTarget(s *slot) bool {
-	if s.incumbent == nil || p.rollout.Kind == rollout.Rollback || p.lacksPins(s.incumbent.Revision) {
+func (p *planner) trustsTarget(s *plannedSlot) bool {
+	if s.Incumbent == nil || p.rollout.Kind == rollout.Rollback || p.lacksPins(s.Incumbent.Revision) {
 		return true
 	}
-	return (p.proven || !p.rollout.InProgress) && len(s.failures(p.svc.GetTarget())) == 0
+	return (p.proven || !p.rollout.InProgress) && len(s.Failures(p.svc.GetTarget())) == 0
 }
 
 // canStart reports whether a task of the revision has or finds a node for s, and the last attempt with it has not failed.
-func (p *planner) canStart(s *slot, revision uint64) bool {
+func (p *planner) canStart(s *plannedSlot, revision uint64) bool {
 	switch {
 	case p.global():
 		return !p.refuses(s, revision)
-	case s.successor.placed() && s.successor.Revision == revision:
+	case s.Successor.Placed() && s.Successor.Revision == revision:
 		return true
-	case s.attempt.endedByItself() && s.attempt.Revision == revision, p.lacksPins(revision):
+	case s.Attempt.EndedByItself() && s.Attempt.Revision == revision, p.lacksPins(revision):
 		return false
 	}
-	return p.prospect(s.incumbent, revision) == HasNode
+	return p.prospect(s.Incumbent, revision) == HasNode
 }
 
 // lacksPins reports whether a task of the revision could start without the data that the target pins.

@@ -23,24 +23,24 @@ const (
 func (p *planner) giveTurns() {
 	drains := false
 	for _, s := range p.wanted {
-		switch t := s.incumbent; {
+		switch t := s.Incumbent; {
 		case p.serves(t):
 			p.serving++
 			if p.unproven(s) {
 				p.interruptions++
 			}
-		case t.live() && !t.placed():
+		case t.Live() && !t.Placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
 		case s.onFaultyNode: // it may never go on, so it delays only the turns on such nodes
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
-		case p.betweenTasks(s), t.runs():
+		case p.betweenTasks(s), t.Runs():
 			p.recovering = true
 		}
-		drains = drains || s.incumbent.leaves()
+		drains = drains || s.Incumbent.Leaves()
 	}
 	for _, s := range p.wanted {
-		if s.successor != nil && !p.needsSuccessor(s) {
+		if s.Successor != nil && !p.needsSuccessor(s) {
 			s.abandonSuccessor()
 		}
 	}
@@ -55,48 +55,48 @@ func (p *planner) giveTurns() {
 }
 
 // due reports whether planned work replaces the incumbent of s.
-func (p *planner) due(s *slot) bool {
-	return s.incumbent.leaves() || p.outdated(s) || s.moved != nil && s.moved == s.incumbent
+func (p *planner) due(s *plannedSlot) bool {
+	return s.Incumbent.Leaves() || p.outdated(s) || s.moved != nil && s.moved == s.Incumbent
 }
 
 // interrupted reports whether planned work has stopped a task of s, and no later one has served or failed.
-func (s *slot) interrupted() bool {
-	return s.incumbent != nil && s.incumbent.Interrupted && !s.incumbent.endedByItself()
+func (s *plannedSlot) interrupted() bool {
+	return s.Incumbent != nil && s.Incumbent.Interrupted && !s.Incumbent.EndedByItself()
 }
 
 // betweenTasks reports whether s has no running task, and waits only for a stop or a start. No other empty slot delays
 // planned work, because it can stay empty for ever.
-func (p *planner) betweenTasks(s *slot) bool {
-	switch t := s.incumbent; {
-	case t == nil, t.runs(), t.endedByItself():
+func (p *planner) betweenTasks(s *plannedSlot) bool {
+	switch t := s.Incumbent; {
+	case t == nil, t.Runs(), t.EndedByItself():
 		return false
-	case t.live():
-		return t.placed()
+	case t.Live():
+		return t.Placed()
 	}
-	return s.stopping || s.successor.placed() || !p.refuses(s, p.nextRevision(s))
+	return s.stopping || s.Successor.Placed() || !p.refuses(s, p.nextRevision(s))
 }
 
 // unproven reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
 // The task may still fail, so the slot counts as interrupted, unless that would block its own drain.
-func (p *planner) unproven(s *slot) bool {
-	return p.rollout.InProgress && !p.proven && !s.incumbent.leaves() && p.pausesAfter(p.triedAt(s))
+func (p *planner) unproven(s *plannedSlot) bool {
+	return p.rollout.InProgress && !p.proven && !s.Incumbent.Leaves() && p.pausesAfter(p.triedAt(s))
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
 // interruptions of a drain and an update together. The last serving task waits for a slot that recovers from a loss, and in
 // a drain for any other slot.
-func (p *planner) mayInterrupt(s *slot) bool {
+func (p *planner) mayInterrupt(s *plannedSlot) bool {
 	most := p.rollout.Policy.GetParallelism()
 	if most > 0 && (p.interruptions >= most || p.serving == 1 && p.recovering) {
 		return false
 	}
-	return !s.incumbent.leaves() || p.serving > 1 || len(p.wanted) == 1
+	return !s.Incumbent.Leaves() || p.serving > 1 || len(p.wanted) == 1
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
 // Slots that a node with a condition delays do not count for slots on other nodes.
-func (p *planner) limitTurns(progressOf func(*slot) progress) {
-	var queue []*slot
+func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
+	var queue []*plannedSlot
 	busy, heldUp := 0, 0
 	for _, s := range p.wanted {
 		if p.skipped(s) {
@@ -115,7 +115,7 @@ func (p *planner) limitTurns(progressOf func(*slot) progress) {
 	if free <= 0 {
 		return
 	}
-	slices.SortStableFunc(queue, func(a, b *slot) int { return cmp.Compare(a.turnOrder(), b.turnOrder()) })
+	slices.SortStableFunc(queue, func(a, b *plannedSlot) int { return cmp.Compare(a.turnOrder(), b.turnOrder()) })
 	for _, s := range queue {
 		if s.onFaultyNode {
 			free, heldUp = free-heldUp, 0
@@ -129,15 +129,15 @@ func (p *planner) limitTurns(progressOf func(*slot) progress) {
 }
 
 // turnOrder returns the position of a slot in the queue; lower goes first.
-func (s *slot) turnOrder() int {
+func (s *plannedSlot) turnOrder() int {
 	switch {
 	case s.onFaultyNode: // the node may be unable to stop the task
 		return 3
-	case s.failure != nil, s.incumbent.leaves() && s.attempt.endedByItself(): // it has had a turn
+	case s.failure != nil, s.Incumbent.Leaves() && s.Attempt.EndedByItself(): // it has had a turn
 		return 2
-	case s.attempt.endedByItself(): // a continued update begins where it has failed
+	case s.Attempt.EndedByItself(): // a continued update begins where it has failed
 		return 0
-	case s.incumbent.runs():
+	case s.Incumbent.Runs():
 		return 1
 	}
 	return 0 // the handover interrupts nothing

@@ -7,22 +7,22 @@ import (
 )
 
 // outdated reports whether the update has yet to give s the target revision.
-func (p *planner) outdated(s *slot) bool {
-	return s.incumbent != nil && s.incumbent.Revision != p.svc.GetTarget() && p.rollout.SpreadsTarget
+func (p *planner) outdated(s *plannedSlot) bool {
+	return s.Incumbent != nil && s.Incumbent.Revision != p.svc.GetTarget() && p.rollout.SpreadsTarget
 }
 
 // monitored reports whether the update or the move in progress judges t. The revision of an update is new, so its older
 // tasks are from before a pause, and count unless they ended then. Those of a rollback or a move can be much older.
 func (p *planner) monitored(t *Task) bool {
 	start := p.svc.GetUpdate().GetStartedAt()
-	continued := p.rollout.Kind == rollout.Update && t.until() > start
+	continued := p.rollout.Kind == rollout.Update && t.Until() > start
 	return t.Revision == p.svc.GetTarget() && t.Desired < taskstate.Remove && (t.CreatedAt >= start || continued)
 }
 
 // failed reports whether the end of t is a failure. If the restart condition is ANY, a task that completes has failed
 // too. So has a new task during moves, because it replaces one that ran.
 func (p *planner) failed(t *Task) bool {
-	return t.endedByItself() && (t.Observed != taskstate.Complete || p.restartCondition() == modelv1.RestartCondition_RESTART_CONDITION_ANY ||
+	return t.EndedByItself() && (t.Observed != taskstate.Complete || p.reader.RestartCondition() == modelv1.RestartCondition_RESTART_CONDITION_ANY ||
 		p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
@@ -38,13 +38,13 @@ func (p *planner) firstFailure(tasks []Task) (first *Task) {
 }
 
 // triedAt returns when a monitored task of s failed or began to run, or 0. The monitoring time and the delay count from there.
-func (p *planner) triedAt(s *slot) int64 {
-	switch t := s.incumbent; {
+func (p *planner) triedAt(s *plannedSlot) int64 {
+	switch t := s.Incumbent; {
 	case s.failure != nil && (s.failure.Role == roleIncumbent || p.outdated(s) || t == s.moved):
 		return s.failure.ObservedAt
 	case t == nil || !p.rollout.InProgress || !p.monitored(t):
 		return 0
-	case t.endedByItself():
+	case t.EndedByItself():
 		return t.ObservedAt
 	default:
 		return t.RanAt
@@ -52,15 +52,15 @@ func (p *planner) triedAt(s *slot) int64 {
 }
 
 // updateProgress returns the progress of the update in s.
-func (p *planner) updateProgress(s *slot) progress {
-	switch t := s.incumbent; {
-	case s.successor != nil && (p.outdated(s) && s.successor.Revision == p.svc.GetTarget() || !t.runs()): // else it belongs to a drain
+func (p *planner) updateProgress(s *plannedSlot) progress {
+	switch t := s.Incumbent; {
+	case s.Successor != nil && (p.outdated(s) && s.Successor.Revision == p.svc.GetTarget() || !t.Runs()): // else it belongs to a drain
 		return inProgress
 	case p.outdated(s):
-		return p.attemptProgress(s.attempt)
-	case t.runs(), s.failure != nil && s.failure.Role == roleIncumbent: // after a failure, the restart policy decides
+		return p.attemptProgress(s.Attempt)
+	case t.Runs(), s.failure != nil && s.failure.Role == roleIncumbent: // after a failure, the restart policy decides
 		return done
-	case !t.endedByItself() || s.stopping:
+	case !t.EndedByItself() || s.stopping:
 		return inProgress
 	case p.failed(t) && p.rollout.InProgress && p.rollout.Kind != rollout.Rollback: // before a pause
 		return waiting
@@ -71,10 +71,10 @@ func (p *planner) updateProgress(s *slot) progress {
 // attemptProgress returns the progress of an outdated slot with the given last attempt, which may be nil. After a failed
 // one, the restart policy decides about the next.
 func (p *planner) attemptProgress(t *Task) progress {
-	if !t.endedByItself() || !t.wanted() || t.Revision != p.svc.GetTarget() || p.rollout.InProgress && !p.monitored(t) {
+	if !t.EndedByItself() || !t.Wanted() || t.Revision != p.svc.GetTarget() || p.rollout.InProgress && !p.monitored(t) {
 		return waiting
 	}
-	switch at, again := p.restartTime(t); {
+	switch at, again := p.reader.RestartTime(t); {
 	case !again:
 		return done
 	case !p.reached(at):
@@ -84,9 +84,9 @@ func (p *planner) attemptProgress(t *Task) progress {
 }
 
 // updatePace is updateProgress for the parallelism. A task that must leave its node gets its turn from the drain.
-func (p *planner) updatePace(s *slot) progress {
+func (p *planner) updatePace(s *plannedSlot) progress {
 	now := p.updateProgress(s)
-	if s.incumbent.leaves() || p.onlyLacksNode(s) {
+	if s.Incumbent.Leaves() || p.onlyLacksNode(s) {
 		now = postponed
 	}
 	return p.afterPause(s, now)
@@ -94,9 +94,9 @@ func (p *planner) updatePace(s *slot) progress {
 
 // onlyLacksNode reports whether s waits for a node that the update cannot give it, and has lost no task to the update. The
 // other slots can then go on.
-func (p *planner) onlyLacksNode(s *slot) bool {
-	t := s.incumbent
-	if !t.live() || t.placed() || s.successor.placed() {
+func (p *planner) onlyLacksNode(s *plannedSlot) bool {
+	t := s.Incumbent
+	if !t.Live() || t.Placed() || s.Successor.Placed() {
 		return false
 	}
 	if p.outdated(s) {
@@ -106,7 +106,7 @@ func (p *planner) onlyLacksNode(s *slot) bool {
 }
 
 // afterPause returns inProgress instead of now while the pause after the new task of s lasts.
-func (p *planner) afterPause(s *slot, now progress) progress {
+func (p *planner) afterPause(s *plannedSlot, now progress) progress {
 	if (now == done || now == postponed) && p.pausesAfter(p.triedAt(s)) {
 		return inProgress
 	}

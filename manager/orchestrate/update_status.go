@@ -39,7 +39,7 @@ func (p *planner) judgeUpdate() {
 	p.proven = p.svc.GetUpdate().GetProvenAt() != 0
 	for _, s := range p.wanted {
 		s.failure = p.firstFailure(s.tasks)
-		p.proven = p.proven || p.proves(s.incumbent) || p.proves(s.attempt)
+		p.proven = p.proven || p.proves(s.Incumbent) || p.proves(s.Attempt)
 	}
 	if p.proven && p.Remembers && p.svc.GetUpdate().GetProvenAt() == 0 {
 		p.editService(func(s *modelv1.Service) { s.Update.ProvenAt = p.now })
@@ -51,7 +51,7 @@ func (p *planner) proves(t *Task) bool {
 	switch monitor := p.rollout.Policy.GetMonitor(); {
 	case t == nil || t.Revision != p.svc.GetTarget():
 		return false
-	case t.endedByItself():
+	case t.EndedByItself():
 		return !p.failed(t) || t.RanAt != 0 && t.ObservedAt-t.RanAt >= monitor
 	default:
 		return p.serves(t) && p.reached(t.RanAt+monitor)
@@ -145,11 +145,11 @@ func describeBehind(slots int64) string {
 }
 
 // mayProve reports whether a slot that the update has handled or skipped can still get a task of the target revision that runs.
-func (p *planner) mayProve(s *slot) bool {
+func (p *planner) mayProve(s *plannedSlot) bool {
 	if p.outdated(s) {
 		return p.skipped(s)
 	}
-	return s.inUse() && !p.exhausted(s.incumbent)
+	return s.inUse() && !p.reader.Exhausted(s.Incumbent)
 }
 
 // monitors reports whether the monitoring time of a task that was tried at the given time lasts, and sets the wake time. 0

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
@@ -146,22 +147,11 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 }
 
 // Incumbent returns the task that has the slot of t or was told to stop last, or nil. It can be newer than a successor.
-func (p *Preview) Incumbent(t *store.Task) (last *store.Task) {
-	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
-		switch {
-		case o.Held(), o.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
-		case o.HoldsReplica():
-			return o
-		case last == nil || o.DesiredAt >= last.DesiredAt || o.Desired <= taskstate.Running:
-			last = o
-		}
-	}
-	return last
-}
+func (p *Preview) Incumbent(t *store.Task) *store.Task { return p.round.readSlot(t).Incumbent }
 
 // Failures returns how many tasks in the slot of t have failed recently, and the last of them.
 func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
-	since := p.round.now.Add(-orchestrate.FailureWindow).UnixNano()
+	since := p.round.now.Add(-slot.FailureWindow).UnixNano()
 	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
 		if o.ObservedAt > since && failedItself(o) {
 			count, last = count+1, o

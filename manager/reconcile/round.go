@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
@@ -183,5 +184,5 @@ func countsUntil(t *store.Task) int64 {
 	if !failedItself(t) {
 		return 0
 	}
-	return t.ObservedAt + int64(orchestrate.FailureWindow)
+	return t.ObservedAt + int64(slot.FailureWindow)
 }

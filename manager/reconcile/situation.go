@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -111,30 +112,25 @@ func (sp *servicePlanner) pinsAnew(number uint64) bool {
 
 // planTask returns the fields of t that planning needs.
 func (r *round) planTask(t *store.Task) orchestrate.Task {
-	hostLost := t.HostLost
-	if t.Observed == modelv1.TaskState_TASK_STATE_FAILED && !hostLost && r.nodes[t.Node] != nil {
-		hostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
+	planned := t.InSlot()
+	if t.Observed == taskstate.Failed && !t.HostLost && r.nodes[t.Node] != nil {
+		planned.HostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
 	}
-	return orchestrate.Task{
-		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
-		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
-		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
-		HostLost: hostLost, Interrupted: t.Interrupted, MayRun: r.snap.MayRun(t), Reason: t.Reason,
-	}
+	planned.MayRun = r.snap.MayRun(t)
+	return planned
 }
 
-// restartTime returns the result of orchestrate.RestartTime for a task that has ended.
+// readSlot reads the slot of t, a task of the snapshot.
+func (r *round) readSlot(t *store.Task) slot.View[store.Task] {
+	return slot.ViewOf(r.snap.Service(t.Service).GetSpec().GetRestart(), slotTasks(r.snap, t.Service, slotOf(t)), r.planTask)
+}
+
+// restartTime returns when the slot of a task that has ended by itself gets its next one. again is false if the
+// restart policy allows none.
 func (r *round) restartTime(t *store.Task) (at time.Time, again bool) {
-	var slot []orchestrate.Task
-	for _, o := range slotTasks(r.snap, t.Service, slotOf(t)) {
-		if o.Run == t.Run {
-			slot = append(slot, r.planTask(o))
-		}
-		if o == t {
-			break
-		}
-	}
-	return orchestrate.RestartTime(r.snap.Service(t.Service), slot)
+	s := r.readSlot(t)
+	nanos, again := s.RestartTime(t)
+	return time.Unix(0, nanos), again
 }
 
 // A slotKey identifies a slot of a service: by number, or by node in a global service.

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -77,6 +78,16 @@ func (t *Task) Held() bool { return t.Role == modelv1.TaskRole_TASK_ROLE_HELD }
 // HoldsReplica reports whether t is meant to run, now or after its release, and has not ended. It is false for nil.
 func (t *Task) HoldsReplica() bool {
 	return t != nil && t.Desired <= taskstate.Running && !t.Terminal()
+}
+
+// InSlot returns the fields of t that concern its slot.
+func (t *Task) InSlot() slot.Task {
+	return slot.Task{
+		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
+		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
+		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
+		HostLost: t.HostLost, Interrupted: t.Interrupted, Reason: t.Reason,
+	}
 }
 
 // HadContainer reports whether the container of t was created, so that its volumes can have data. A held task

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -122,17 +123,13 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 
 // chooseTask sets Task and Successor.
 func (s *Slot) chooseTask() {
-	find := func(successor, holds bool) *controlv1.TaskView {
-		for _, t := range s.Tasks {
-			if formatter.IsSuccessor(t.GetTask()) == successor && (holdsSlot(t) || !holds) {
-				return t
-			}
-		}
-		return nil
-	}
-	old, next := find(false, true), find(true, true)
-	if s.Task = cmp.Or(old, next, find(false, false), s.Tasks[0]); old != nil { // a successor that has ended never had the slot
-		s.Successor = next
+	oldestFirst := slices.Clone(s.Tasks)
+	slices.Reverse(oldestFirst)
+	v := slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromAPI)
+	if v.Incumbent != nil && holdsSlot(v.Incumbent) {
+		s.Task, s.Successor = v.Incumbent, v.Successor
+	} else {
+		s.Task = cmp.Or(v.Successor, v.Incumbent, s.Tasks[0])
 	}
 }
 

@@ -103,7 +103,7 @@ func (s *Swarm) AddTask(v *controlv1.ServiceView, slot uint64, node *controlv1.N
 		},
 	}
 	if taskstate.Terminal(state) {
-		t.Task.Desired = taskstate.Shutdown
+		t.Task.Desired, t.Task.DesiredAt = taskstate.Shutdown, at
 	}
 	for _, m := range v.GetTemplate().GetNetworks() {
 		t.Task.Attachments = append(t.Task.Attachments, &modelv1.Attachment{Network: m.GetNetwork()})

@@ -30,6 +30,23 @@ func SlotOf(t *store.Task) Slot {
 	return Slot{Number: t.Slot}
 }
 
+// BySlot groups the tasks of a service for which keep is true. In each slot, the oldest comes first.
+func BySlot(snap *store.Snapshot, service id.ID, keep func(*store.Task) bool) (slots [][]*store.Task) {
+	index := make(map[Slot]int)
+	for t := range snap.TasksByService(service) {
+		if !keep(t) {
+			continue
+		}
+		i, seen := index[SlotOf(t)]
+		if !seen {
+			i, slots = len(slots), append(slots, nil)
+			index[SlotOf(t)] = i
+		}
+		slots[i] = append(slots[i], t)
+	}
+	return slots
+}
+
 // OwnNodeRefusal returns why the node of t, a task of a global service or job, gets no next task, for example "is paused".
 // It is empty for other tasks, and does not consider free resources.
 func OwnNodeRefusal(snap *store.Snapshot, t *store.Task) string {

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -19,27 +21,15 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// currentTasks returns the task of each slot of a service, or of each node of a global one: the newest that
-// should run, or else the newest. A successor counts also after its failure, until the managers replace it or give it up.
-// Of a job, it returns those of the last run.
+// currentTasks returns the task of each slot of a service that can explain a wait: the candidate for the slot, or else
+// its incumbent. Of a job, it returns those of the last run.
 func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
-	run, index := servicemode.LastRun(svc).GetNumber(), make(map[display.Slot]int)
-	for t := range e.snap.TasksByService(idOf(svc.GetId())) { // oldest first
-		if t.Desired == taskstate.Remove && !svc.GetRemoving() || t.Run != run {
-			continue
-		}
-		i, seen := index[display.SlotOf(t)]
-		switch {
-		case !seen:
-			index[display.SlotOf(t)], tasks = len(tasks), append(tasks, t)
-		case display.IsSuccessor(t):
-			if t.Desired <= taskstate.Running {
-				tasks[i] = t
-			}
-		case display.IsSuccessor(tasks[i]) && tasks[i].Desired <= taskstate.Running: // t was restarted beside it
-		case t.HoldsReplica() || !tasks[i].HoldsReplica():
-			tasks[i] = t
-		}
+	run := servicemode.LastRun(svc).GetNumber()
+	counts := func(t *store.Task) bool { return t.Run == run && (t.Desired != taskstate.Remove || svc.GetRemoving()) }
+	for _, all := range display.BySlot(e.snap, idOf(svc.GetId()), counts) {
+		s := slot.ViewOf(svc.GetSpec().GetRestart(), all, (*store.Task).InSlot)
+		stopping := all[max(0, slices.IndexFunc(all, func(t *store.Task) bool { return !t.Terminal() }))] // of a removed service
+		tasks = append(tasks, cmp.Or(s.Candidate, s.Incumbent, stopping))
 	}
 	return tasks
 }

@@ -1,13 +1,13 @@
 package lookup
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -31,17 +31,25 @@ func TaskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 	// The rollback of an update that was not completed has the current revision as its target.
 	updating := svc.GetCurrent() != svc.GetTarget() || rollout.Of(svc).Kind == rollout.Rollback
 	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
-	ofSlots, hasRoles := make(map[display.Slot]uint64), snap.FeatureLevel() >= featurelevel.Fourth
-	for t := range snap.TasksByService(x) { // oldest first
-		if updating && hasRoles && t.Run == 0 && t.Desired != taskstate.Remove && !display.IsSuccessor(t) {
-			ofSlots[display.SlotOf(t)] = t.Revision
-		}
+	for t := range snap.TasksByService(x) {
 		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
 		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
 			out = append(out, t.Revision)
 		}
 	}
-	out = slices.AppendSeq(out, maps.Values(ofSlots))
+	if updating && snap.FeatureLevel() >= featurelevel.Fourth {
+		out = append(out, slotRevisions(snap, x)...)
+	}
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// slotRevisions returns the revision of each slot of a service.
+func slotRevisions(snap *store.Snapshot, service id.ID) (out []uint64) {
+	for _, tasks := range display.BySlot(snap, service, func(t *store.Task) bool { return t.Run == 0 }) {
+		if t := slot.ViewOf(nil, tasks, (*store.Task).InSlot).Incumbent; t != nil {
+			out = append(out, t.Revision)
+		}
+	}
+	return out
 }

@@ -1,8 +1,7 @@
-package orchestrate
+package slot
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -19,15 +18,15 @@ const (
 	maxEndTimes = 1000
 )
 
-// memoryFor returns the memory for a new task of s, or nil if it has nothing to remember.
-func (p *planner) memoryFor(s *slot, revision uint64) *modelv1.SlotMemory {
+// MemoryFor returns the memory for a new task of s, or nil if it has nothing to remember.
+func (r *Reader) MemoryFor(s *Slot, revision uint64) *modelv1.SlotMemory {
 	var m *modelv1.SlotMemory
-	switch old, attempt := s.incumbent, s.attempt; {
+	switch old, attempt := s.Incumbent, s.Attempt; {
 	case old != nil && old.Revision == revision: // the failed successors of a drain or a move use no restart attempt
-		m = p.recall(old)
-		m.Failures = s.failures(revision)
+		m = r.Recall(old)
+		m.Failures = s.Failures(revision)
 	case attempt != nil && attempt.Revision == revision:
-		m = p.recall(attempt)
+		m = r.Recall(attempt)
 	}
 	if m.GetEnds() == 0 && len(m.GetFailures()) == 0 {
 		return nil
@@ -35,16 +34,16 @@ func (p *planner) memoryFor(s *slot, revision uint64) *modelv1.SlotMemory {
 	return m
 }
 
-// recall returns a copy of the memory of t that includes t itself.
-func (p *planner) recall(t *Task) *modelv1.SlotMemory {
+// Recall returns a copy of the memory of t that includes t itself.
+func (r *Reader) Recall(t *Task) *modelv1.SlotMemory {
 	m := &modelv1.SlotMemory{Ends: t.Memory.GetEnds(), EndTimes: t.Memory.GetEndTimes(), ShortRuns: t.Memory.GetShortRuns(), Failures: t.failures()}
-	if t.RanAt != 0 && min(t.until(), p.now)-t.RanAt >= steadyAfter {
+	if t.RanAt != 0 && min(t.Until(), r.Now)-t.RanAt >= steadyAfter {
 		m.ShortRuns = 0
 	}
-	if !t.endedByItself() || cmp.Or(t.stopReason, t.Reason) == phrase.FailedMove {
+	if !t.EndedByItself() || cmp.Or(t.StopReason, t.Reason) == phrase.FailedMove {
 		return m
 	}
-	policy := p.Service.GetSpec().GetRestart()
+	policy := r.Policy
 	m.Ends++
 	if policy.GetMaxDelay() > 0 {
 		m.ShortRuns++
@@ -58,37 +57,25 @@ func (p *planner) recall(t *Task) *modelv1.SlotMemory {
 
 func lastOf[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
-// until returns the time at which t ended or was shut down, or the largest one.
-func (t *Task) until() int64 {
-	at := int64(math.MaxInt64)
-	if t.ended() {
-		at = t.ObservedAt
-	}
-	if !t.wanted() {
-		at = min(at, t.DesiredAt)
-	}
-	return at
-}
-
 // inferUnstored gives the tasks of a slot from below feature level 4 the role and the memory that they would have, as far as
 // the kept tasks show. Such a task has never taken over if an earlier one has outlasted it.
-func (p *planner) inferUnstored(tasks []Task) {
-	var earlier slot
+func (r *Reader) inferUnstored(tasks []Task) {
+	var earlier Slot
 	for i := range tasks {
 		t := &tasks[i]
 		if t.RanAt == 0 && t.Observed == taskstate.Running {
 			t.RanAt = t.ObservedAt
 		}
-		if t.inferred = t.inferred || t.Role == modelv1.TaskRole_TASK_ROLE_UNSPECIFIED; !t.inferred {
+		if t.Inferred = t.Inferred || t.Role == modelv1.TaskRole_TASK_ROLE_UNSPECIFIED; !t.Inferred {
 			continue
 		}
-		t.Role, t.Memory, t.class, t.stopReason = roleIncumbent, nil, dead, ""
-		old := earlier.incumbent
-		if old != nil && t.Run == 0 && old.until() > t.CreatedAt && old.until() >= t.until() {
-			t.Role = roleOverlapping
+		t.Role, t.Memory, t.Class, t.StopReason = modelv1.TaskRole_TASK_ROLE_INCUMBENT, nil, Dead, ""
+		old := earlier.Incumbent
+		if old != nil && t.Run == 0 && old.Until() > t.CreatedAt && old.Until() >= t.Until() {
+			t.Role = modelv1.TaskRole_TASK_ROLE_OVERLAPPING
 		}
 		if old != nil && old.Run == t.Run {
-			t.Memory = p.memoryFor(&earlier, t.Revision)
+			t.Memory = r.MemoryFor(&earlier, t.Revision)
 		}
 		earlier.add(t)
 	}
