@@ -40,7 +40,10 @@ func (p *planner) lingers(t *Task, n Node) bool {
 	case n.LeaveBy != math.MaxInt64 && p.leaving(n) <= NoNode && BestProspect(p.svc, t.Revision, func(r uint64) Prospect { return p.prospect(t, r) }) == NoNode:
 		return false
 	}
-	return n.LeaveBy == math.MaxInt64 || !p.reached(n.LeaveBy)
+	if n.LeaveBy != math.MaxInt64 {
+		p.wakeAt(n.LeaveBy)
+	}
+	return true
 }
 
 // BestProspect returns the prospect of a task of s with the given revision that must leave its node: that of the best revision which its
@@ -70,10 +73,13 @@ func (p *planner) leaving(n Node) Prospect {
 // drainProgress returns the progress of s while tasks leave their nodes. A slot that waits for room takes no turn from the others.
 func (p *planner) drainProgress(s *plannedSlot) progress {
 	switch t := s.Incumbent; {
-	case !t.Leaves() && (s.interrupted() && p.betweenTasks(s) || t.Runs() && p.pausesAfter(t.RanAt)), t.Leaves() && s.Successor.Placed():
-		return inProgress
 	case !t.Leaves():
+		if s.interrupted() && p.betweenTasks(s) || t.Runs() && p.pausesAfter(t.RanAt) {
+			return inProgress
+		}
 		return done
+	case s.Successor.Placed():
+		return inProgress
 	case s.Successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
 		s.Attempt.EndedByItself() && !p.reached(s.Attempt.ObservedAt+drainRetryPause):
 		return postponed

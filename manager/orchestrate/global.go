@@ -61,8 +61,8 @@ func (p *planner) wantsSlot(s *plannedSlot) bool {
 		return true
 	}
 	own, target := p.ownRevision(s), p.svc.GetTarget()
-	excluded := !p.belongsOn(target, s.node) || own != target && p.ExcludesAnew != nil && p.ExcludesAnew(own, s.node)
-	return !excluded && (s.inUse() || own != target && !p.refuses(s, own))
+	excluded := !p.belongsOn(target, s.node) || p.ExcludesAnew != nil && p.ExcludesAnew(own, s.node)
+	return !excluded && (s.inUse() || !p.refuses(s, own))
 }
 
 // belongsOn reports whether the node is meant to have a task of the revision.

@@ -59,12 +59,14 @@ type handoverCase struct {
 	// prospect and target are those of the revisions 1 and 2. Zero means HasNode.
 	prospect, target, leaving Prospect
 	restored                  uint64
-	want                      string
+	// with changes the rest of the situation. It may be nil.
+	with func(*Situation)
+	want string
 	// state is the state of the update after the plan. Zero means that it is unchanged.
 	state modelv1.UpdateState
 }
 
-func checkHandover(t *testing.T, tt handoverCase) {
+func checkHandover(t *testing.T, tt handoverCase) Result {
 	t.Helper()
 	for i := range tt.tasks {
 		tt.tasks[i].Role = cmp.Or(tt.tasks[i].Role, roleIncumbent)
@@ -72,14 +74,19 @@ func checkHandover(t *testing.T, tt handoverCase) {
 	if tt.nodes == nil {
 		tt.nodes = nodes()
 	}
-	got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true, RestoredIndex: tt.restored,
+	s := Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true, RestoredIndex: tt.restored,
 		Prospect: func(_ id.ID, revision uint64) Prospect {
 			return cmp.Or([]Prospect{tt.prospect, tt.target}[revision-1], HasNode)
-		}, Leaving: func(id.ID) Prospect { return tt.leaving }})
+		}, Leaving: func(id.ID) Prospect { return tt.leaving }}
+	if tt.with != nil {
+		tt.with(&s)
+	}
+	got := Plan(s)
 	update, want := cmp.Or(got.Service, tt.svc).GetUpdate(), cmp.Or(tt.state, tt.svc.GetUpdate().GetState())
 	if sorted(show(got)) != sorted(tt.want) || update.GetState() != want {
 		t.Errorf("%s: plan %q, update %v; want %q, %v", tt.name, show(got), update, tt.want, want)
 	}
+	return got
 }
 
 func TestAnUpdatePreparesTheSuccessorFirst(t *testing.T) {
@@ -168,7 +175,6 @@ func TestAnUpdateCompletesOnlyOnEvidence(t *testing.T) {
 func TestADrainHandsOverUntilItsDeadline(t *testing.T) {
 	t.Parallel()
 	draining, both := nodes(drainFor(60)), func() []Task { return []Task{newTask(1, 1), newTask(2, 2)} }
-	startsFirst := func(s *modelv1.Service) { startFirst(s.Spec.Update) }
 	for _, tt := range []handoverCase{
 		{name: "one slot after the other", svc: svc(2), nodes: draining, tasks: both(), want: "1: hold r1"},
 		{name: "in the order of the service", svc: svc(2, startsFirst), nodes: draining, tasks: both(), want: "1: overlap r1"},
@@ -247,5 +253,19 @@ func TestAGlobalSlotIsInterruptedAtItsReleaseOnANodeThatRefusesItsOldRevision(t 
 		}})
 	if len(r.Slots) != 1 || r.Slots[0].Updates[0] != (TaskUpdate{Task: taskN(3), Desired: taskstate.Running, Interrupted: true}) {
 		t.Errorf("plan %q, want only the release of task 3", show(r))
+	}
+}
+
+func TestOnlyAChoiceAmongRunningTasksNeedsTheZones(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "no slot goes", svc: svc(2), tasks: []Task{newTask(1, 1), newTask(2, 2)}},
+		{name: "all go", svc: svc(0), want: "1: remove 1; 2: remove 2", tasks: []Task{newTask(1, 1), newTask(2, 2)}},
+		{name: "none runs", svc: svc(1), want: "2: remove 2", tasks: []Task{newTask(1, 1, isStarting), newTask(2, 2, isStarting)}},
+	} {
+		tt.with = func(s *Situation) {
+			s.Zones = func(id.ID) []string { t.Errorf("%s: the plan asks for zones", tt.name); return nil }
+		}
+		checkHandover(t, tt)
 	}
 }

@@ -92,7 +92,7 @@ func (p *planner) returns(s *plannedSlot) bool {
 // failedMove returns the first new task of m that has failed, or nil. That can have been before a pause. A task from
 // before the moved one was stopped belongs to an earlier update or move.
 func (p *planner) failedMove(m move) *Task {
-	if m.failure == nil && m.Incumbent != m.moved && p.returns(m.plannedSlot) && m.Incumbent.CreatedAt >= m.moved.DesiredAt {
+	if m.Incumbent != m.moved && p.returns(m.plannedSlot) && m.Incumbent.CreatedAt >= m.moved.DesiredAt {
 		return m.Incumbent
 	}
 	return m.failure

@@ -40,7 +40,7 @@ func (p *planner) firstFailure(tasks []Task) (first *Task) {
 // triedAt returns when a monitored task of s failed or began to run, or 0. The monitoring time and the delay count from there.
 func (p *planner) triedAt(s *plannedSlot) int64 {
 	switch t := s.Incumbent; {
-	case s.failure != nil && (s.failure.Role == roleIncumbent || p.outdated(s) || t == s.moved):
+	case s.failure != nil && (s.failure.Role == roleIncumbent || p.outdated(s)):
 		return s.failure.ObservedAt
 	case t == nil || !p.rollout.InProgress || !p.monitored(t):
 		return 0

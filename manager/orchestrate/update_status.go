@@ -14,10 +14,11 @@ import (
 // advanceUpdate starts an update that is due, or pauses, rolls back or completes the one in
 // progress.
 func (p *planner) advanceUpdate() {
-	if p.svc.GetCurrent() == 0 && p.svc.GetTarget() != 0 && p.svc.GetUpdate() == nil {
+	switch {
+	case p.svc.GetTarget() == p.svc.GetCurrent(), p.rollout.InProgress, p.rollout.Paused:
+	case p.svc.GetCurrent() == 0:
 		p.editService(func(s *modelv1.Service) { s.Current = s.GetTarget() }) // a new service
-	}
-	if p.svc.GetCurrent() != 0 && p.svc.GetTarget() != p.svc.GetCurrent() && !p.rollout.InProgress && !p.rollout.Paused {
+	default:
 		p.editService(func(s *modelv1.Service) {
 			s.Update = &modelv1.UpdateStatus{
 				State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: p.now, Message: "update in progress"}
@@ -68,7 +69,7 @@ func (p *planner) tooManyFailures() (first *Task) {
 		}
 	}
 	c := p.rollout.Policy
-	if first == nil || c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(p.wanted)) <= c.GetMaxFailureRatio() {
+	if c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(p.wanted)) <= c.GetMaxFailureRatio() {
 		return nil
 	}
 	return first
@@ -149,7 +150,7 @@ func (p *planner) mayProve(s *plannedSlot) bool {
 	if p.outdated(s) {
 		return p.skipped(s)
 	}
-	return s.inUse() && !p.reader.Exhausted(s.Incumbent)
+	return !p.reader.Exhausted(s.Incumbent)
 }
 
 // monitors reports whether the monitoring time of a task that was tried at the given time lasts, and sets the wake time. 0

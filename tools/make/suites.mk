@@ -1,7 +1,7 @@
 # The checks and suites of tests. Each runs alone too; tiers.mk combines them.
 
 .PHONY: lint proto-lint proto-current mod-current workflow-lint cross verify alerts quick machine invariants unit race unit-code unit-machine \
-	race-build sim virtualtime cli released security browser lab-programs lab-releases lab-test quorum windows-programs wine-test soak-short bench-short fuzz fuzz-short
+	race-build conditions sim virtualtime cli released security browser lab-programs lab-releases lab-test quorum windows-programs wine-test soak-short bench-short fuzz fuzz-short
 
 # Each phase stores its times and results here.
 RESULTS := bin/test
@@ -102,6 +102,12 @@ fuzz-short: ## run every fuzz target FUZZES times
 	$(call phase,fuzz,$(PRODUCT) tools/fuzz.sh $(FUZZES)x)
 
 # --- suites without lab hosts ---
+
+# Random tests are left out, because they need a condition only in some runs.
+conditions: ## each condition in the planner of services has a test
+	$(call phase,conditions of the planner,$(PRODUCT) $(GO) run ./integration/cmd/conditions \
+		-skip 'Invariants|TestARevisionThatCannotBePrepared|TestMovesEnd' \
+		$(filter-out %_test.go %/failures.go manager/orchestrate/job%,$(wildcard manager/orchestrate/*.go)))
 
 sim: $(GOTESTSUM) ## the seeded simulator
 	$(call phase,sim,$(LESS_GC) $(call gotest,sim) ./integration/sim)

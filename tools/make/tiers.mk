@@ -48,7 +48,7 @@ LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients c
 # A part runs its targets, and then its suites on lab hosts, one at a time.
 race_TARGETS         := unit-code
 race-machine_TARGETS := unit-machine
-fuzz_TARGETS         := fuzz FUZZTIME=3s
+fuzz_TARGETS         := conditions fuzz FUZZTIME=3s
 histories_TARGETS    := sim virtualtime
 faults_TARGETS       := soak-short bench-short cross
 faults_SUITES        := ./integration/lab/quorum ./integration/lab/membership ./integration/security
