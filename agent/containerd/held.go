@@ -23,10 +23,13 @@ const keptImageFile = "image"
 // PrepareHeld creates no container for a task with named volumes. The predecessor can have their file systems mounted on
 // another host, and the creation would fill an empty volume from an image that may never run.
 func (c *controller) PrepareHeld(ctx context.Context) error {
-	if !volumespec.HasNamedVolumes(c.spec.Template) {
-		return c.Prepare(ctx)
-	}
 	return c.prepare(ctx, func(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
+		if err := c.checkProgram(ctx, tmpl, img); err != nil {
+			return c.createError(err)
+		}
+		if !volumespec.HasNamedVolumes(c.spec.Template) {
+			return c.create(ctx, tmpl, img)
+		}
 		if err := c.checkWithoutVolumes(ctx, tmpl, img); err != nil {
 			return err
 		}

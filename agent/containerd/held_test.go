@@ -6,8 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -87,5 +89,19 @@ func TestAHeldTaskOfAnExclusiveServiceStartsNoGuard(t *testing.T) {
 		if guards.Runs(th.ctx, spec.Task) {
 			t.Errorf("volume %q: the held task has a guard", volume)
 		}
+	}
+}
+
+func TestAHeldTaskWithoutItsProgramIsRejected(t *testing.T) {
+	th := newTestHost(t)
+	withInit := shell("")
+	withInit.Container.Init = true
+	for name, tmpl := range map[string]*modelv1.TaskTemplate{"plain": shell(""), "with an init process": withInit, "with a volume": withVolume("conf")} {
+		tmpl.Container.Command = []string{"/srv2"}
+		c := th.runtime.Task(th.spec(tmpl))
+		if err := c.PrepareHeld(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), `program "/srv2": no such file`) {
+			t.Errorf("%s: got %v, want a rejection that names the program", name, err)
+		}
+		th.must(c.Remove(th.ctx))
 	}
 }

@@ -1,0 +1,168 @@
+package containerd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/containerd/containerd/v2/client"
+	"github.com/opencontainers/image-spec/identity"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/containerd/containerinit"
+	"github.com/skep-project/skep/internal/filespec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// checkProgram returns an error if the image shows that the program of a task cannot start. runc finds that only at the
+// start, when the task before it has stopped.
+func (c *controller) checkProgram(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
+	about, err := img.Spec(ctx)
+	if err != nil {
+		return err
+	}
+	return c.readImage(ctx, img, func(root string) error { return findProgram(os.DirFS(root), tmpl, about.Config) })
+}
+
+// readImage mounts the files of an image while read runs. Its snapshot has the name of the container, which must not exist
+// yet, so the removal of the task also finds what a crash has left.
+func (c *controller) readImage(ctx context.Context, img client.Image, read func(root string) error) error {
+	layers, err := img.RootFS(ctx)
+	if err != nil {
+		return err
+	}
+	snapshotter, err := c.snapshotter(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(os.MkdirAll(c.taskDir(c.ContainerID()), 0o700), c.removeSnapshot(ctx)); err != nil {
+		return err
+	}
+	leased, release, err := c.client.WithLease(ctx) // against containerd's garbage collection
+	if err != nil {
+		return err
+	}
+	defer release(ctx) //nolint:errcheck // the lease also expires
+	mounts, err := c.client.SnapshotService(snapshotter).View(leased, c.ContainerID(), identity.ChainID(layers).String())
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.readSnapshot(mounts, read), c.removeSnapshot(ctx))
+}
+
+// maxResolvedPaths limits the work that an image can cause with its volumes and its PATH.
+const maxResolvedPaths = 256
+
+// findProgram looks for the program of a task in the files of its image. In doubt it returns nil: a mount can bring the
+// program, and a capability can let any user execute it.
+func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) error {
+	c := tmpl.GetContainer()
+	argv, err := arguments(config, c)
+	if err != nil || len(c.GetDevices()) > 0 { // a CDI device can add mounts and variables
+		return err
+	}
+	targets, paths := mountTargets(tmpl, config), programPaths(argv[0], environment(config, c, ""))
+	if len(targets)+len(paths) > maxResolvedPaths {
+		return nil
+	}
+	files, fault := newContainerFiles(image, targets), "no such file in the image"
+	for _, file := range paths {
+		if !path.IsAbs(file) {
+			file = workdir(config, c) + "/" + file
+		}
+		switch info, err := files.stat(file); {
+		case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
+		case err != nil, info.Mode().IsRegular() && info.Mode()&0o111 != 0:
+			return nil
+		default:
+			fault = "it is not executable"
+		}
+	}
+	return fmt.Errorf("program %q: %s", argv[0], fault)
+}
+
+// programPaths returns the files that a program's name can mean.
+func programPaths(name string, env []string) (all []string) {
+	if strings.Contains(name, "/") {
+		return []string{name}
+	}
+	search := defaultPath
+	if at := slices.IndexFunc(env, func(v string) bool { return strings.HasPrefix(v, "PATH=") }); at >= 0 {
+		search = env[at]
+	}
+	for dir := range strings.SplitSeq(strings.TrimPrefix(search, "PATH="), ":") {
+		all = append(all, cmp.Or(dir, ".")+"/"+name)
+	}
+	return all
+}
+
+// mountTargets returns the paths at which a container can have other files than its image.
+func mountTargets(tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) []string {
+	targets := slices.AppendSeq([]string{"/dev", "/proc", "/run", "/sys", containerinit.Path}, maps.Keys(config.Volumes))
+	for _, m := range tmpl.GetContainer().GetMounts() {
+		targets = append(targets, m.GetTarget())
+	}
+	for _, r := range filespec.References(tmpl) {
+		targets = append(targets, r.GetTarget())
+	}
+	return targets
+}
+
+// containerFiles are the files of an image, with the paths that mounts will hide.
+type containerFiles struct {
+	image   fs.FS
+	mounted map[string]bool // without links
+}
+
+func newContainerFiles(image fs.FS, targets []string) containerFiles {
+	f := containerFiles{image, make(map[string]bool)}
+	for _, target := range targets {
+		if resolved, err := (containerFiles{image: image}).resolve(target); err == nil {
+			f.mounted[resolved] = true
+		}
+	}
+	return f
+}
+
+// maxPathSteps limits the names in a path, with those in its links. A longer one is not judged.
+const maxPathSteps = 256
+
+var errUnknownFile = errors.New("the image does not show this file")
+
+func (f containerFiles) stat(file string) (fs.FileInfo, error) {
+	resolved, err := f.resolve(file)
+	if err != nil {
+		return nil, err
+	}
+	return fs.Lstat(f.image, path.Join(".", resolved))
+}
+
+// resolve follows the links in an absolute path as a container does, so none leads out of the image. It passes missing
+// directories, because mounts create them.
+func (f containerFiles) resolve(file string) (string, error) {
+	at, rest := "/", strings.Split(file, "/")
+	for steps := 0; len(rest) > 0; steps++ {
+		next := path.Join(at, rest[0])
+		if rest = rest[1:]; f.mounted[next] || steps > maxPathSteps {
+			return "", errUnknownFile
+		}
+		target, err := fs.ReadLink(f.image, path.Join(".", next))
+		if err != nil {
+			at = next
+			continue
+		}
+		if path.IsAbs(target) {
+			at = "/"
+		}
+		rest = append(strings.Split(target, "/"), rest...)
+	}
+	return at, nil
+}
