@@ -31,10 +31,6 @@ func updateDev01(t *testing.T, s *clitest.Swarm, flags string) clitest.Result {
 	return clitest.Run(t, s, strings.Fields("node update dev01 "+flags)...)
 }
 
-func taskLists(s *clitest.Swarm) int {
-	return len(slices.DeleteFunc(slices.Clone(s.Calls), func(call string) bool { return call != "ListTasks" }))
-}
-
 func TestNodeUpdateSendsItsDeadline(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]time.Duration{
@@ -49,7 +45,7 @@ func TestNodeUpdateSendsItsDeadline(t *testing.T) {
 	} {
 		s, _ := drainingSwarm()
 		check(t, updateDev01(t, s, "--detach "+flags), 0, "dev01\n")
-		if q := s.NodeUpdate; q.Deadline == nil || time.Duration(q.GetDeadline()) != want || taskLists(s) > 0 {
+		if q := s.NodeUpdate; q.Deadline == nil || time.Duration(q.GetDeadline()) != want || s.NodeTaskLists > 0 {
 			t.Errorf("%s: sent %v and called %v, want the deadline %v and no wait", flags, q, s.Calls, want)
 		}
 	}
@@ -81,15 +77,15 @@ func TestNodeUpdateWaitsUntilTheTasksHaveLeft(t *testing.T) {
 		s, task := drainingSwarm()
 		s.Fail["ListTasks"] = []error{rpc.Errorf(errdefs.ErrInternal, "it broke")}
 		s.TasksListed = func() {
-			switch taskLists(s) {
+			switch s.NodeTaskLists {
 			case 1:
 				task.Task.Desired, task.Task.DesiredAt = taskstate.Shutdown, clitest.Ago(0)
 			case 3:
 				task.MustLeave = false
 			}
 		}
-		if r := updateDev01(t, s, flags); r.Code != 0 || r.Out != "dev01\n" || r.Err != "" || taskLists(s) != 5 {
-			t.Errorf("%s: %+v after %d lists, want a quiet success after 5", flags, r, taskLists(s))
+		if r := updateDev01(t, s, flags); r.Code != 0 || r.Out != "dev01\n" || r.Err != "" || s.NodeTaskLists != 5 {
+			t.Errorf("%s: %+v after %d lists, want a quiet success after 5", flags, r, s.NodeTaskLists)
 		}
 	}
 }
@@ -98,12 +94,12 @@ func TestNodeUpdateDoesNotWaitForAnEarlierDrain(t *testing.T) {
 	t.Parallel()
 	s, _ := drainingSwarm()
 	s.Nodes[0].Node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
-	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); taskLists(s) > 0 {
+	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); s.NodeTaskLists > 0 {
 		t.Errorf("called %v, want no wait", s.Calls)
 	}
 	s, _ = drainingSwarm()
 	s.Nodes[0].Node.LeaveBy = math.MaxInt64
-	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); taskLists(s) > 0 {
+	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); s.NodeTaskLists > 0 {
 		t.Errorf("called %v after another label without a deadline, want no wait", s.Calls)
 	}
 }
@@ -114,8 +110,8 @@ func TestADrainWaitsForASilentNodeOnlyUntilItsTasksAreStopped(t *testing.T) {
 	task.UnknownSince = clitest.Ago(time.Second)
 	s.TasksListed = func() { task.Task.Desired = taskstate.Shutdown }
 	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "node dev01 does not answer, so these tasks can still run there: web.1")
-	if taskLists(s) != 2 {
-		t.Errorf("%d lists, want 2", taskLists(s))
+	if s.NodeTaskLists != 2 {
+		t.Errorf("%d lists, want 2", s.NodeTaskLists)
 	}
 }
 
@@ -126,6 +122,27 @@ func TestADrainNamesTheTasksThatItsDeadlineHasStopped(t *testing.T) {
 		task.Task.Desired, task.Task.DesiredAt, task.MustLeave = taskstate.Shutdown, s.Nodes[0].Node.GetLeaveBy(), false
 	}
 	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "stopped at the deadline, without a prepared successor: web.1")
+}
+
+func TestADrainNamesAFailedSuccessorOnceAndEndsWithTheServicesThatAreDown(t *testing.T) {
+	t.Parallel()
+	s, old := drainingSwarm()
+	next := s.Tasks[1].Task
+	next.Slot, next.Role, next.Desired = 1, modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Ready
+	next.Status = &modelv1.TaskStatus{State: taskstate.Rejected, Error: "no such image"}
+	s.TasksListed = func() {
+		switch s.NodeTaskLists {
+		case 20:
+			old.Task.Desired, old.Task.DesiredAt = taskstate.Shutdown, s.Nodes[0].Node.GetLeaveBy()
+		case 22:
+			s.Tasks = s.Tasks[len(s.Tasks)-1:] // the history is full
+		}
+	}
+	r := updateDev01(t, s, "--availability drain")
+	want := []string{"the successor of web.1 has failed on node dev02: no such image", "without a prepared successor: web.1", "service web is down"}
+	if r.Code != 0 || !slices.EqualFunc(slices.Collect(strings.Lines(r.Err)), want, strings.Contains) {
+		t.Errorf("got %+v, want a success with the warnings %q", r, want)
+	}
 }
 
 func TestADrainFailsAtItsTimeoutOnlyWithoutADeadline(t *testing.T) {

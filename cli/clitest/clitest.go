@@ -118,6 +118,8 @@ type Swarm struct {
 	NodeUpdate *controlv1.UpdateNodeRequest
 	// TasksListed is called with the lock after each list of tasks. It may be nil.
 	TasksListed func()
+	// NodeTaskLists counts the calls of ListTasks with a filter for nodes.
+	NodeTaskLists int
 	// Calls lists the called methods in order.
 	Calls []string
 	// Auth is the registry login of the last created or updated service.

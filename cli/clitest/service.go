@@ -245,6 +245,9 @@ func (s *Swarm) ListTasks(_ context.Context, q *controlv1.ListTasksRequest) (*co
 	if s.TasksListed != nil {
 		s.TasksListed()
 	}
+	if len(q.GetFilter().GetNodes()) > 0 {
+		s.NodeTaskLists++
+	}
 	return resp, s.recordCall("ListTasks")
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,8 +29,12 @@ type drain struct {
 
 	// waitedFor has the ids of all tasks that had to leave.
 	waitedFor map[string]bool
-	// left are those that were still there at the last look, and late those that the deadline has stopped.
-	left, late []*controlv1.TaskView
+	// left are those that were still there at the last look.
+	left []*controlv1.TaskView
+	// late has those that the deadline has stopped, by id. The managers can have deleted them since.
+	late map[string]*controlv1.TaskView
+	// services has the ids of the replicated services that lose a task here. The value is true after a warning about a successor.
+	services map[string]bool
 	// unconfirmed are those whose stop the node has not confirmed, because it has no contact with the managers.
 	unconfirmed []*controlv1.TaskView
 }
@@ -38,9 +43,11 @@ type drain struct {
 // stopped all of them. That is certain after the deadline, so then a stuck task or a lost manager only causes a warning.
 func (d *drain) wait(ctx context.Context) error {
 	s := d.api.Streams()
+	d.waitedFor, d.late, d.services = map[string]bool{}, map[string]*controlv1.TaskView{}, map[string]bool{}
 	unfinished := d.follow(ctx)
+	defer d.warnOfOutages(ctx)
 	if len(d.late) > 0 {
-		s.Warn("stopped at the deadline, without a prepared successor: " + taskNames(d.late))
+		s.Warn("stopped at the deadline, without a prepared successor: " + taskNames(slices.Collect(maps.Values(d.late))))
 	}
 	if len(d.unconfirmed) > 0 {
 		s.Warn("node " + d.ref + " does not answer, so these tasks can still run there: " + taskNames(d.unconfirmed))
@@ -66,6 +73,7 @@ func (d *drain) follow(ctx context.Context) (unfinished string) {
 	screen.Width, _ = d.api.Streams().Terminal()
 	defer screen.Draw(nil)
 	unfinished = "the tasks to leave node " + d.ref
+	var checked time.Time
 	for began := time.Now(); ; {
 		switch err := d.look(ctx); {
 		case err == nil && len(d.left) == 0, errdefs.IsNotFound(err): // the tasks of a removed node are replaced
@@ -77,6 +85,13 @@ func (d *drain) follow(ctx context.Context) (unfinished string) {
 			if d.deadline >= 0 && time.Since(began) >= d.deadline {
 				return unfinished
 			}
+		}
+		if time.Since(checked) >= successorPeriod {
+			for _, text := range d.newFailures(ctx) {
+				screen.Draw(nil)
+				d.api.Streams().Warn(text)
+			}
+			checked = time.Now()
 		}
 		if screen.Width > 0 {
 			screen.Draw([]progress.Line{{Text: "waiting for " + unfinished}})
@@ -93,7 +108,7 @@ func (d *drain) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.left, d.late, d.unconfirmed = nil, nil, nil
+	d.left, d.unconfirmed = nil, nil
 	for _, v := range tasks {
 		t := v.GetTask()
 		stopped := t.GetDesired() > taskstate.Running
@@ -108,8 +123,9 @@ func (d *drain) look(ctx context.Context) error {
 		}
 		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0
 		if by := d.node.GetLeaveBy(); needsSuccessor && stopped && by != 0 && t.GetDesiredAt() >= by {
-			d.late = append(d.late, v)
+			d.late[string(t.GetId())] = v
 		}
+		d.noteService(v)
 	}
 	return nil
 }

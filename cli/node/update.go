@@ -51,7 +51,7 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	}
 	api.Streams().Warnings(resp.GetWarnings())
 	if n := resp.GetNode().GetNode(); !c.Bool("detach") && evictsTasks(req, n) {
-		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline()), waitedFor: map[string]bool{}}
+		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline())}
 		if d.limit = max(0, d.deadline) + conn.TaskTimeout; c.IsSet("timeout") {
 			d.limit = c.Duration("timeout")
 		}

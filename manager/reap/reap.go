@@ -49,6 +49,9 @@ type Task struct {
 	HasAddress bool
 	// Needed is true if package orchestrate still reads the task. The history contains it in addition to the others.
 	Needed bool
+	// Ran is true if the task has run. The newest such task of a slot stays in a history of more than one task, because
+	// failed attempts say nothing about the task that served.
+	Ran bool
 	// MayRun is true if the task belongs to an exclusive service and its container may still run. No other task
 	// can have its slot until then, so its record stays.
 	MayRun bool
@@ -140,8 +143,11 @@ func (in *Input) compareSlots(x, y *Task) int {
 
 // planSlot plans the tasks of one slot and run, which must be sorted by age, oldest first.
 func (in *Input) planSlot(tasks []Task, r *Result) {
-	surplus := -in.history()
+	surplus, lastRan := -in.history(), -1
 	for i := range tasks {
+		if tasks[i].Ran && in.history() > 1 {
+			lastRan = i
+		}
 		if tasks[i].Desired != taskstate.Remove && !tasks[i].Needed {
 			surplus++
 		}
@@ -162,7 +168,7 @@ func (in *Input) planSlot(tasks []Task, r *Result) {
 				continue
 			}
 			r.Delete = append(r.Delete, t.ID)
-		case ended && t.Desired != taskstate.Remove && t.Desired > taskstate.Running && surplus > 0 && !t.Needed:
+		case ended && t.Desired != taskstate.Remove && t.Desired > taskstate.Running && surplus > 0 && !t.Needed && i != lastRan:
 			if due := time.Unix(0, t.CountsUntil); due.After(in.Now) && surplus+in.history() <= DefaultHistory {
 				r.wakeAt(due)
 				continue

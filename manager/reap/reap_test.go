@@ -30,6 +30,11 @@ func ofRun(n uint64, t Task) Task {
 	return t
 }
 
+func ran(t Task) Task {
+	t.Ran = true
+	return t
+}
+
 func needed(t Task) Task {
 	t.Needed = true
 	return t
@@ -72,6 +77,8 @@ func TestPlan(t *testing.T) {
 	}{
 		{name: "default history of five tasks", s: Input{Tasks: []Task{past(1), past(2), past(3), past(4), past(5), past(6), live(7)}}, delete: []int{1, 2}},
 		{name: "history from the cluster setting", s: Input{History: 2, Tasks: []Task{past(1), past(2), live(3)}}, delete: []int{1}},
+		{name: "the last task that ran outlasts failed attempts", s: Input{History: 3, Tasks: []Task{ran(past(1)), ran(past(2)), past(3), past(4), live(5)}}, delete: []int{1, 3}},
+		{name: "unless there is no history", s: Input{History: 1, Tasks: []Task{ran(past(1)), live(2)}}, delete: []int{1}},
 		{name: "unlimited history", s: Input{History: -1, Tasks: []Task{past(1), past(2), past(3), past(4), past(5), past(6), live(7)}}},
 		{name: "a task that moves is kept", s: Input{History: 1, Tasks: []Task{past(1), needed(past(2)), live(3)}}, delete: []int{1}},
 		{name: "the first attempt of an update is kept beside the history", s: Input{History: 2, Tasks: []Task{past(1), needed(past(2)), past(3), past(4), live(5)}}, delete: []int{1, 3}},

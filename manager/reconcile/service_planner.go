@@ -461,7 +461,7 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		in.Tasks = append(in.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
-			MayRun: sp.snap.MayRun(t), CountsUntil: countsUntil(t),
+			MayRun: sp.snap.MayRun(t), CountsUntil: countsUntil(t), Ran: t.RanAt != 0,
 		})
 	}
 	return in
