@@ -46,11 +46,11 @@ func (c *controller) readImage(ctx context.Context, img client.Image, read func(
 	if err := errors.Join(os.MkdirAll(c.taskDir(c.ContainerID()), 0o700), c.removeSnapshot(ctx)); err != nil {
 		return err
 	}
-	leased, release, err := c.client.WithLease(ctx) // against containerd's garbage collection
+	leased, release, err := c.lease(ctx, nil) // against containerd's garbage collection
 	if err != nil {
 		return err
 	}
-	defer release(ctx) //nolint:errcheck // the lease also expires
+	defer release()
 	mounts, err := c.client.SnapshotService(snapshotter).View(leased, c.ContainerID(), identity.ChainID(layers).String())
 	if err != nil {
 		return err
