@@ -129,6 +129,7 @@ func TestADrainNamesAFailedSuccessorOnceAndEndsWithTheServicesThatAreDown(t *tes
 	s, old := drainingSwarm()
 	next := s.Tasks[1].Task
 	next.Slot, next.Role, next.Desired = 1, modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Ready
+	next.CreatedIndex = math.MaxUint32
 	next.Status = &modelv1.TaskStatus{State: taskstate.Rejected, Error: "no such image"}
 	s.TasksListed = func() {
 		switch s.NodeTaskLists {
@@ -169,5 +170,17 @@ func TestSwarmUpdateSetsTheDeadlineOfDrains(t *testing.T) {
 		check(t, clitest.Run(t, s, "swarm", "update", "--drain-deadline", text), 0, "Swarm updated.\n")
 		check(t, clitest.Run(t, s, "swarm", "update", "--task-history-limit", "3"), 0, "Swarm updated.\n")
 		check(t, clitest.Run(t, s, "info"), 0, "Drain Deadline: "+text+"\n")
+	}
+}
+
+func TestADrainDoesNotCallAServiceDownWhoseNextTaskIsAboutToStart(t *testing.T) {
+	t.Parallel()
+	s, old := drainingSwarm()
+	next := s.Tasks[1].Task
+	next.Slot, next.Status = 1, &modelv1.TaskStatus{State: taskstate.Assigned}
+	old.Task.Desired = taskstate.Shutdown
+	s.TasksListed = func() { old.Task.Status, old.MustLeave = &modelv1.TaskStatus{State: taskstate.Shutdown}, false }
+	if r := updateDev01(t, s, "--availability drain --deadline 0"); r.Code != 0 || !strings.Contains(r.Err, "web has no running task yet, one is starting") {
+		t.Errorf("got %+v, want a success that names the start", r)
 	}
 }

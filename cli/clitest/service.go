@@ -237,6 +237,13 @@ func (s *Swarm) ListTasks(_ context.Context, q *controlv1.ListTasksRequest) (*co
 	defer s.mu.Unlock()
 	resp := &controlv1.ListTasksResponse{Now: Epoch.UnixNano()}
 	for _, t := range s.Tasks {
+		desired := t.Task.GetDesired()
+		if taskstate.Terminal(t.Task.GetStatus().GetState()) { // as displayedState of package control
+			desired = max(desired, taskstate.Shutdown)
+		}
+		if want := q.GetFilter().GetDesired(); len(want) > 0 && !slices.Contains(want, desired) {
+			continue
+		}
 		if matchesPrefix(q.GetFilter().GetIds(), t.Task.Id) && matchesID(q.GetFilter().GetServices(), t.Task.Service) && matchesID(q.GetFilter().GetNodes(), t.Task.Node) && hasAddressIn(t, q.GetFilter().GetNetworks()) {
 			resp.Tasks = append(resp.Tasks, proto.CloneOf(t))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -17,7 +18,7 @@ import (
 const (
 	// successorPeriod is the pause between two looks for failed successors. The managers keep each for 5 s.
 	successorPeriod = time.Second
-	// servicesTimeout limits one look at the services. The last one follows the wait.
+	// servicesTimeout limits one look at the services, and the wait for their starts after the drain.
 	servicesTimeout = 5 * time.Second
 )
 
@@ -30,7 +31,7 @@ func (d *drain) noteService(v *controlv1.TaskView) {
 	}
 }
 
-// readServices returns the noted services that still want tasks, and the tasks that should run.
+// readServices returns the noted services that still want tasks, and their tasks.
 func (d *drain) readServices(ctx context.Context) ([]*controlv1.ServiceView, []*controlv1.TaskView, error) {
 	if len(d.services) == 0 {
 		return nil, nil, nil
@@ -40,7 +41,7 @@ func (d *drain) readServices(ctx context.Context) ([]*controlv1.ServiceView, []*
 	if err != nil || len(services) == 0 {
 		return nil, nil, err
 	}
-	filter := &controlv1.Filter{Desired: []taskstate.State{taskstate.Ready, taskstate.Running}}
+	filter := &controlv1.Filter{}
 	for _, v := range services {
 		filter.Services = append(filter.Services, formatter.ID(v.GetService().GetId()))
 	}
@@ -55,7 +56,8 @@ func (d *drain) newFailures(ctx context.Context) (warnings []string) {
 	_, tasks, _ := d.readServices(ctx) // the next call tries again
 	for _, v := range tasks {
 		t, service := v.GetTask(), formatter.ID(v.GetTask().GetService())
-		if state := t.GetStatus().GetState(); formatter.IsSuccessor(t) && taskstate.Terminal(state) && !d.services[service] {
+		state, ofDrain := t.GetStatus().GetState(), formatter.IsSuccessor(t) && t.GetCreatedIndex() > d.node.GetMeta().GetVersion()
+		if ofDrain && (state == taskstate.Rejected || state == taskstate.Failed) && !d.services[service] {
 			d.services[service] = true
 			warnings = append(warnings, fmt.Sprintf("the successor of %s has failed on node %s: %s", formatter.TaskName(v), v.GetNodeName(), cmp.Or(t.GetStatus().GetError(), taskstate.Name(state))))
 		}
@@ -63,27 +65,49 @@ func (d *drain) newFailures(ctx context.Context) (warnings []string) {
 	return warnings
 }
 
-// warnOfOutages names the services of which no task runs or is about to start.
+// warnOfOutages names the services without a running task. It gives tasks that start a moment, because under stop-first a single
+// replica starts only now.
 func (d *drain) warnOfOutages(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
 	ctx, stop := context.WithTimeout(ctx, servicesTimeout)
 	defer stop()
-	services, tasks, err := d.readServices(ctx)
+	warnings, starting, err := d.outages(ctx)
 	if err != nil {
 		d.api.Streams().Warn(fmt.Sprintf("cannot tell whether the services of node %s run elsewhere: %v; see: ctl service ls", d.ref, err))
-		return
 	}
-	up := map[string]bool{}
+	for starting && d.api.Pause(ctx) == nil {
+		if later, still, err := d.outages(ctx); err == nil {
+			warnings, starting = later, still
+		}
+	}
+	d.api.Streams().Warnings(warnings)
+}
+
+// outages returns a warning for each service without a running task. starting is true if one of them may soon have one.
+func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, err error) {
+	services, tasks, err := d.readServices(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	furthest := map[string]taskstate.State{}
 	for _, v := range tasks {
-		if state := v.GetTask().GetStatus().GetState(); state >= taskstate.Ready && state <= taskstate.Running && v.GetUnknownSince() == 0 {
-			up[string(v.GetTask().GetService())] = true
+		if t := slot.FromList(v); t.Wanted() && !t.Ended() && v.GetUnknownSince() == 0 {
+			service := string(v.GetTask().GetService())
+			furthest[service] = max(furthest[service], t.Observed)
 		}
 	}
 	for _, v := range services {
-		if !up[string(v.GetService().GetId())] {
-			d.api.Streams().Warn(fmt.Sprintf("service %s is down, none of its tasks runs; see: ctl explain %[1]s", v.GetService().GetSpec().GetName()))
+		state, problem := furthest[string(v.GetService().GetId())], "is down, none of its tasks runs"
+		if state == taskstate.Running {
+			continue
 		}
+		if state > taskstate.Pending {
+			problem = "has no running task yet, one is starting"
+		}
+		starting = starting || state != taskstate.Pending // without a task, the next can follow at once
+		warnings = append(warnings, fmt.Sprintf("service %s %s; see: ctl explain %[1]s", v.GetService().GetSpec().GetName(), problem))
 	}
+	return warnings, starting, nil
 }

@@ -27,7 +27,7 @@ func (v *View) currentTasks() map[string]currentTask {
 	out := make(map[string]currentTask, len(bySlot))
 	for key, tasks := range bySlot {
 		slices.SortFunc(tasks, compareAge)
-		s := slot.ViewOf(v.service.GetService().GetSpec().GetRestart(), tasks, slot.FromAPI)
+		s := slot.ViewOf(v.service.GetService().GetSpec().GetRestart(), tasks, slot.FromWatch)
 		if t := v.awaited(s.Incumbent, s.Candidate); t != nil {
 			out[key] = currentTask{t, s.IsFinal(t)}
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -61,8 +62,17 @@ func (v *View[T]) IsFinal(t *T) bool {
 	return own.Wanted() && v.reader.Exhausted(own)
 }
 
-// FromAPI converts a task of the API.
-func FromAPI(view *controlv1.TaskView) Task {
+// FromList converts a task of ListTasks. That shows each ended task as shut down, also if no manager has changed it.
+func FromList(view *controlv1.TaskView) Task {
+	t := FromWatch(view)
+	if t.Ended() && t.Desired == taskstate.Shutdown && t.DesiredAt <= t.CreatedAt {
+		t.Desired = taskstate.Running
+	}
+	return t
+}
+
+// FromWatch converts a task of WatchService, which has the stored states.
+func FromWatch(view *controlv1.TaskView) Task {
 	t := view.GetTask()
 	x, _ := id.FromBytes(t.GetId())      // the managers have checked it
 	node, _ := id.FromBytes(t.GetNode()) // zero for a task without a node

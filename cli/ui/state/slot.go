@@ -125,7 +125,7 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 func (s *Slot) chooseTask() {
 	oldestFirst := slices.Clone(s.Tasks)
 	slices.Reverse(oldestFirst)
-	v := slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromAPI)
+	v := slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromList)
 	if v.Incumbent != nil && holdsSlot(v.Incumbent) {
 		s.Task, s.Successor = v.Incumbent, v.Successor
 	} else {
