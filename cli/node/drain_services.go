@@ -107,7 +107,8 @@ func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, 
 			problem = "has no running task yet, one is starting"
 		}
 		starting = starting || state != taskstate.Pending // without a task, the next can follow at once
-		warnings = append(warnings, fmt.Sprintf("service %s %s; see: ctl explain %[1]s", v.GetService().GetSpec().GetName(), problem))
+		service := v.GetService().GetSpec().GetName()
+		warnings = append(warnings, fmt.Sprintf("service %s %s; see: ctl explain %[1]s", service, problem))
 	}
 	return warnings, starting, nil
 }

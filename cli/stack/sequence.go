@@ -24,19 +24,19 @@ type sequence struct {
 
 // apply does the actions and, without --detach, waits until all services have converged.
 func (d *deployment) apply(ctx context.Context, actions []action) error {
-	r := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, done: map[string]bool{}, givenUp: map[string]string{}}
+	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, done: map[string]bool{}, givenUp: map[string]string{}}
 	for {
-		if err := r.advance(ctx); err != nil {
+		if err := seq.advance(ctx); err != nil {
 			d.streams().Info("stack %s is not deployed completely; after the cause of the error is removed, deploy it again", d.Name)
 			return err
 		}
-		r.group.Add(d.deployed...)
+		seq.group.Add(d.deployed...)
 		d.deployed = nil
-		waiting := r.pendingChanges()
+		waiting := seq.pendingChanges()
 		if len(waiting) == 0 {
 			break
 		}
-		if err := r.group.WaitUntil(ctx, func() bool { return slices.ContainsFunc(r.pending, r.isDecided) }); err != nil {
+		if err := seq.group.WaitUntil(ctx, func() bool { return slices.ContainsFunc(seq.pending, seq.isDecided) }); err != nil {
 			d.streams().Info("stack %s is not deployed completely; deploy it again to continue with %s", d.Name, strings.Join(waiting, ", "))
 			return err
 		}
@@ -44,12 +44,12 @@ func (d *deployment) apply(ctx context.Context, actions []action) error {
 	if d.c.Bool("detach") {
 		return nil
 	}
-	return r.group.Wait(ctx, "ctl stack ps "+d.Name)
+	return seq.group.Wait(ctx, "ctl stack ps "+d.Name)
 }
 
 // pendingChanges returns the services that wait for a change.
-func (r *sequence) pendingChanges() (names []string) {
-	for _, a := range r.pending {
+func (seq *sequence) pendingChanges() (names []string) {
+	for _, a := range seq.pending {
 		if a.do != nil {
 			names = append(names, a.service)
 		}
@@ -58,33 +58,33 @@ func (r *sequence) pendingChanges() (names []string) {
 }
 
 // advance does or gives up each pending action that needs no further wait.
-func (r *sequence) advance(ctx context.Context) error {
+func (seq *sequence) advance(ctx context.Context) error {
 	var left []action
-	for _, a := range r.pending {
-		switch failed, open := r.check(a); {
+	for _, a := range seq.pending {
+		switch failed, open := seq.check(a); {
 		case failed != "":
-			r.giveUp(a, failed)
+			seq.giveUp(a, failed)
 		case open:
 			left = append(left, a)
 		default:
-			if err := r.start(ctx, a); err != nil {
+			if err := seq.start(ctx, a); err != nil {
 				return err
 			}
 		}
 	}
-	r.pending = left
+	seq.pending = left
 	return nil
 }
 
-func (r *sequence) isDecided(a action) bool {
-	failed, open := r.check(a)
+func (seq *sequence) isDecided(a action) bool {
+	failed, open := seq.check(a)
 	return failed != "" || !open
 }
 
 // check returns a failed service that prevents an action, or whether the action must wait.
-func (r *sequence) check(a action) (failed string, open bool) {
+func (seq *sequence) check(a action) (failed string, open bool) {
 	for _, on := range a.dependsOn {
-		switch cause, met := r.stateOf(on); {
+		switch cause, met := seq.stateOf(on); {
 		case cause != "" && !on.Optional:
 			return cause, false
 		case cause == "" && !met:
@@ -95,39 +95,39 @@ func (r *sequence) check(a action) (failed string, open bool) {
 }
 
 // stateOf returns the failed service because of which a dependency will not be met, or whether it is met.
-func (r *sequence) stateOf(on stackspec.Dependency) (failed string, met bool) {
-	if !r.done[on.Service] || on.Condition == stackspec.Started {
-		return r.givenUp[on.Service], r.done[on.Service]
+func (seq *sequence) stateOf(on stackspec.Dependency) (failed string, met bool) {
+	if !seq.done[on.Service] || on.Condition == stackspec.Started {
+		return seq.givenUp[on.Service], seq.done[on.Service]
 	}
-	converged, hasFailed := r.group.Result(on.Service)
+	converged, hasFailed := seq.group.Result(on.Service)
 	if hasFailed {
 		return on.Service, false
 	}
 	return "", converged
 }
 
-func (r *sequence) start(ctx context.Context, a action) error {
-	r.done[a.service] = true
+func (seq *sequence) start(ctx context.Context, a action) error {
+	seq.done[a.service] = true
 	if a.do == nil {
 		return nil
 	}
 	for _, on := range a.dependsOn {
-		if failed, _ := r.stateOf(on); failed != "" {
-			r.warn(on.Path, "service %s has failed; the deployment continues, because the dependency is not required", failed)
+		if failed, _ := seq.stateOf(on); failed != "" {
+			seq.warn(on.Path, "service %s has failed; the deployment continues, because the dependency is not required", failed)
 		}
 	}
-	r.api.Waiting("the swarm to accept the objects of stack %s", r.Name)
-	return a.run(ctx, r.api)
+	seq.api.Waiting("the swarm to accept the objects of stack %s", seq.Name)
+	return a.run(ctx, seq.api)
 }
 
 // giveUp leaves the service of an action as it is. The wait at the end returns the error of the failed one.
-func (r *sequence) giveUp(a action, failed string) {
-	r.givenUp[a.service] = failed
+func (seq *sequence) giveUp(a action, failed string) {
+	seq.givenUp[a.service] = failed
 	switch {
 	case a.do == nil:
-	case r.have.services[a.service] == nil:
-		r.streams().Info("service %s is not created, because service %s has failed", a.service, failed)
+	case seq.have.services[a.service] == nil:
+		seq.streams().Info("service %s is not created, because service %s has failed", a.service, failed)
 	default:
-		r.streams().Info("service %s stays unchanged, because service %s has failed", a.service, failed)
+		seq.streams().Info("service %s stays unchanged, because service %s has failed", a.service, failed)
 	}
 }
