@@ -22,7 +22,8 @@ func readKeptPorts(c Config) []string {
 	return strings.Fields(string(text))
 }
 
-// reportKeptPorts tells the agent and the next daemon if an update of the kernel has changed the kept ports.
+// reportKeptPorts passes the host ports of teams on which a process of the host listens to OnKeptPorts, if they have changed.
+// It also saves them in the run directory, so that the daemon knows them after a restart.
 func (m *Manager) reportKeptPorts(ctx context.Context, s *state.State) {
 	ports, known := m.router.KeptPorts(s)
 	if !known || slices.Equal(ports, m.keptPorts) {
