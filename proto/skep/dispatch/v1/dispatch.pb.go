@@ -617,10 +617,11 @@ func (x *SessionRequest) GetApplied() uint64 {
 
 // NodeConditions is the complete list of a node's conditions. Empty: the node has none.
 type NodeConditions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Conditions    []*v1.NodeCondition    `protobuf:"bytes,1,rep,name=conditions,proto3" json:"conditions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Conditions        []*v1.NodeCondition    `protobuf:"bytes,1,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	UnresponsiveTasks []*v1.UnresponsiveTask `protobuf:"bytes,2,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeConditions) Reset() {
@@ -656,6 +657,13 @@ func (*NodeConditions) Descriptor() ([]byte, []int) {
 func (x *NodeConditions) GetConditions() []*v1.NodeCondition {
 	if x != nil {
 		return x.Conditions
+	}
+	return nil
+}
+
+func (x *NodeConditions) GetUnresponsiveTasks() []*v1.UnresponsiveTask {
+	if x != nil {
+		return x.UnresponsiveTasks
 	}
 	return nil
 }
@@ -2195,7 +2203,9 @@ type Assignment struct {
 	OnlyContinue bool `protobuf:"varint,8,opt,name=only_continue,json=onlyContinue,proto3" json:"only_continue,omitempty"`
 	// The team of the service: its name and, for a task with volumes, its stacks and the allowed volume options.
 	// The manager sends the assignment again when they change. Absent: the service has no team.
-	Team          *v1.TeamSpec `protobuf:"bytes,9,opt,name=team,proto3" json:"team,omitempty"`
+	Team *v1.TeamSpec `protobuf:"bytes,9,opt,name=team,proto3" json:"team,omitempty"`
+	// Grace period of the service's target revision in nanoseconds, if the task must stop and its own is shorter.
+	StopGrace     int64 `protobuf:"varint,10,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2291,6 +2301,13 @@ func (x *Assignment) GetTeam() *v1.TeamSpec {
 		return x.Team
 	}
 	return nil
+}
+
+func (x *Assignment) GetStopGrace() int64 {
+	if x != nil {
+		return x.StopGrace
+	}
+	return 0
 }
 
 // Template is one revision of a service, with the data of the service that the agent
@@ -2883,11 +2900,12 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\b \x01(\v2 .skep.dispatch.v1.NodeConditionsR\n" +
 	"conditions\x12\x18\n" +
-	"\aapplied\x18\t \x01(\x04R\aapplied\"N\n" +
+	"\aapplied\x18\t \x01(\x04R\aapplied\"\x9e\x01\n" +
 	"\x0eNodeConditions\x12<\n" +
 	"\n" +
 	"conditions\x18\x01 \x03(\v2\x1c.skep.model.v1.NodeConditionR\n" +
-	"conditions\"\xa1\x01\n" +
+	"conditions\x12N\n" +
+	"\x12unresponsive_tasks\x18\x02 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\xa1\x01\n" +
 	"\x04Open\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x18\n" +
@@ -3024,7 +3042,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\xd1\x02\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\xf0\x02\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3035,7 +3053,10 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\rcreated_index\x18\x06 \x01(\x04R\fcreatedIndex\x12:\n" +
 	"\avolumes\x18\a \x03(\v2 .skep.dispatch.v1.AssignedVolumeR\avolumes\x12#\n" +
 	"\ronly_continue\x18\b \x01(\bR\fonlyContinue\x12+\n" +
-	"\x04team\x18\t \x01(\v2\x17.skep.model.v1.TeamSpecR\x04team\"\x94\x03\n" +
+	"\x04team\x18\t \x01(\v2\x17.skep.model.v1.TeamSpecR\x04team\x12\x1d\n" +
+	"\n" +
+	"stop_grace\x18\n" +
+	" \x01(\x03R\tstopGrace\"\x94\x03\n" +
 	"\bTemplate\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -3183,24 +3204,25 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*v1.NodeDescription)(nil),   // 33: skep.model.v1.NodeDescription
 	(v1.Farewell)(0),             // 34: skep.model.v1.Farewell
 	(*v1.NodeCondition)(nil),     // 35: skep.model.v1.NodeCondition
-	(*v11.Hello)(nil),            // 36: skep.rpc.v1.Hello
-	(*v1.TaskStatus)(nil),        // 37: skep.model.v1.TaskStatus
-	(*v12.ManagerList)(nil),      // 38: skep.ca.v1.ManagerList
-	(*ExclusiveLease)(nil),       // 39: skep.dispatch.v1.ExclusiveLease
-	(v1.Role)(0),                 // 40: skep.model.v1.Role
-	(*WitnessState)(nil),         // 41: skep.dispatch.v1.WitnessState
-	(*v1.TrustBundle)(nil),       // 42: skep.model.v1.TrustBundle
-	(*NetworkTeam)(nil),          // 43: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 44: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 45: skep.model.v1.DataPathEncryption
-	(*v1.Attachment)(nil),        // 46: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 47: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 48: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 49: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 50: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 51: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 52: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 53: skep.model.v1.RegistryAuth
+	(*v1.UnresponsiveTask)(nil),  // 36: skep.model.v1.UnresponsiveTask
+	(*v11.Hello)(nil),            // 37: skep.rpc.v1.Hello
+	(*v1.TaskStatus)(nil),        // 38: skep.model.v1.TaskStatus
+	(*v12.ManagerList)(nil),      // 39: skep.ca.v1.ManagerList
+	(*ExclusiveLease)(nil),       // 40: skep.dispatch.v1.ExclusiveLease
+	(v1.Role)(0),                 // 41: skep.model.v1.Role
+	(*WitnessState)(nil),         // 42: skep.dispatch.v1.WitnessState
+	(*v1.TrustBundle)(nil),       // 43: skep.model.v1.TrustBundle
+	(*NetworkTeam)(nil),          // 44: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 45: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 46: skep.model.v1.DataPathEncryption
+	(*v1.Attachment)(nil),        // 47: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 48: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 49: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 50: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 51: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 52: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 53: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 54: skep.model.v1.RegistryAuth
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3210,71 +3232,72 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	34, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
 	8,  // 5: skep.dispatch.v1.SessionRequest.conditions:type_name -> skep.dispatch.v1.NodeConditions
 	35, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
-	36, // 7: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
-	11, // 8: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
-	37, // 9: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
-	13, // 10: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
-	16, // 11: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
-	38, // 12: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
-	14, // 13: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
-	15, // 14: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
-	16, // 15: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
-	3,  // 16: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	39, // 17: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	36, // 18: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
-	40, // 19: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
-	41, // 20: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	42, // 21: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
-	2,  // 22: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
-	25, // 23: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
-	26, // 24: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
-	24, // 25: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
-	18, // 26: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
-	17, // 27: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	19, // 28: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	20, // 29: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	21, // 30: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	22, // 31: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	23, // 32: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	43, // 33: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	44, // 34: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	45, // 35: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	46, // 36: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	47, // 37: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	46, // 38: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	48, // 39: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	47, // 40: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 41: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	49, // 42: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	50, // 43: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	51, // 44: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	32, // 45: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	52, // 46: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	53, // 47: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	36, // 48: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 49: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 50: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 51: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 52: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 53: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 54: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	36, // 55: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 56: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 57: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	39, // 58: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 59: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 60: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 61: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 62: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 63: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 64: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 65: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 66: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	63, // [63:67] is the sub-list for method output_type
-	59, // [59:63] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	36, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	37, // 8: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
+	11, // 9: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
+	38, // 10: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
+	13, // 11: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
+	16, // 12: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
+	39, // 13: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
+	14, // 14: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
+	15, // 15: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
+	16, // 16: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
+	3,  // 17: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	40, // 18: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	37, // 19: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
+	41, // 20: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
+	42, // 21: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
+	43, // 22: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	2,  // 23: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
+	25, // 24: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
+	26, // 25: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
+	24, // 26: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
+	18, // 27: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
+	17, // 28: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
+	19, // 29: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	20, // 30: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	21, // 31: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	22, // 32: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	23, // 33: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	44, // 34: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	45, // 35: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	46, // 36: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	47, // 37: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	48, // 38: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	47, // 39: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	49, // 40: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	48, // 41: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 42: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	50, // 43: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	51, // 44: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	52, // 45: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	32, // 46: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	53, // 47: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	54, // 48: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	37, // 49: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 50: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 51: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	34, // 52: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	33, // 53: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 54: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 55: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	37, // 56: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 57: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 58: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	40, // 59: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 60: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 61: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 62: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 63: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 64: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 65: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 66: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 67: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	64, // [64:68] is the sub-list for method output_type
+	60, // [60:64] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }

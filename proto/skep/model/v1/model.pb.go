@@ -630,6 +630,8 @@ const (
 	NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE NodeConditionType = 3
 	// The agent has not applied assignments that its manager sent.
 	NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND NodeConditionType = 4
+	// A write to the disk of the agent or of the runtime does not end. From feature level 5.
+	NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE NodeConditionType = 5
 )
 
 // Enum value maps for NodeConditionType.
@@ -640,6 +642,7 @@ var (
 		2: "NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE",
 		3: "NODE_CONDITION_TYPE_DISK_PRESSURE",
 		4: "NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND",
+		5: "NODE_CONDITION_TYPE_DISK_UNRESPONSIVE",
 	}
 	NodeConditionType_value = map[string]int32{
 		"NODE_CONDITION_TYPE_UNSPECIFIED":         0,
@@ -647,6 +650,7 @@ var (
 		"NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE": 2,
 		"NODE_CONDITION_TYPE_DISK_PRESSURE":       3,
 		"NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND":  4,
+		"NODE_CONDITION_TYPE_DISK_UNRESPONSIVE":   5,
 	}
 )
 
@@ -1619,6 +1623,65 @@ func (x RenewalWait_Verdict) Number() protoreflect.EnumNumber {
 // Deprecated: Use RenewalWait_Verdict.Descriptor instead.
 func (RenewalWait_Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20, 0}
+}
+
+type UnresponsiveTask_Cause int32
+
+const (
+	UnresponsiveTask_CAUSE_UNSPECIFIED UnresponsiveTask_Cause = 0
+	// A write to a disk of the node does not end.
+	UnresponsiveTask_CAUSE_DISK UnresponsiveTask_Cause = 1
+	// The container runtime does not answer at all.
+	UnresponsiveTask_CAUSE_RUNTIME UnresponsiveTask_Cause = 2
+	// The shim of this container does not answer.
+	UnresponsiveTask_CAUSE_SHIM UnresponsiveTask_Cause = 3
+	// The runtime does not finish the start or the end of this container.
+	UnresponsiveTask_CAUSE_CONTAINER UnresponsiveTask_Cause = 4
+)
+
+// Enum value maps for UnresponsiveTask_Cause.
+var (
+	UnresponsiveTask_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_DISK",
+		2: "CAUSE_RUNTIME",
+		3: "CAUSE_SHIM",
+		4: "CAUSE_CONTAINER",
+	}
+	UnresponsiveTask_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"CAUSE_DISK":        1,
+		"CAUSE_RUNTIME":     2,
+		"CAUSE_SHIM":        3,
+		"CAUSE_CONTAINER":   4,
+	}
+)
+
+func (x UnresponsiveTask_Cause) Enum() *UnresponsiveTask_Cause {
+	p := new(UnresponsiveTask_Cause)
+	*p = x
+	return p
+}
+
+func (x UnresponsiveTask_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UnresponsiveTask_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_model_proto_enumTypes[29].Descriptor()
+}
+
+func (UnresponsiveTask_Cause) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_model_proto_enumTypes[29]
+}
+
+func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
+func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -4569,9 +4632,11 @@ type NodeStatus struct {
 	WireguardSharedKey []byte `protobuf:"bytes,20,opt,name=wireguard_shared_key,json=wireguardSharedKey,proto3" json:"wireguard_shared_key,omitempty"`
 	// Time, in nanoseconds after the node announced a restart of its daemon, for which the containers of
 	// exclusive services can run. 0: only the leases from heartbeats count. Written from feature level 2.
-	RestartLease  int64 `protobuf:"varint,21,opt,name=restart_lease,json=restartLease,proto3" json:"restart_lease,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RestartLease int64 `protobuf:"varint,21,opt,name=restart_lease,json=restartLease,proto3" json:"restart_lease,omitempty"`
+	// Ordered by task id. Written from feature level 5.
+	UnresponsiveTasks []*UnresponsiveTask `protobuf:"bytes,22,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -4716,6 +4781,84 @@ func (x *NodeStatus) GetRestartLease() int64 {
 	return 0
 }
 
+func (x *NodeStatus) GetUnresponsiveTasks() []*UnresponsiveTask {
+	if x != nil {
+		return x.UnresponsiveTasks
+	}
+	return nil
+}
+
+// UnresponsiveTask is a task that its agent cannot observe, start or stop now.
+type UnresponsiveTask struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Task  []byte                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	Cause UnresponsiveTask_Cause `protobuf:"varint,2,opt,name=cause,proto3,enum=skep.model.v1.UnresponsiveTask_Cause" json:"cause,omitempty"`
+	// The program has run, and the kernel shows that none of its processes is left.
+	ProgramEnded bool `protobuf:"varint,3,opt,name=program_ended,json=programEnded,proto3" json:"program_ended,omitempty"`
+	// The fault has lasted for longer than its time limit.
+	Stuck         bool `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnresponsiveTask) Reset() {
+	*x = UnresponsiveTask{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnresponsiveTask) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnresponsiveTask) ProtoMessage() {}
+
+func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
+func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *UnresponsiveTask) GetTask() []byte {
+	if x != nil {
+		return x.Task
+	}
+	return nil
+}
+
+func (x *UnresponsiveTask) GetCause() UnresponsiveTask_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return UnresponsiveTask_CAUSE_UNSPECIFIED
+}
+
+func (x *UnresponsiveTask) GetProgramEnded() bool {
+	if x != nil {
+		return x.ProgramEnded
+	}
+	return false
+}
+
+func (x *UnresponsiveTask) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
+}
+
 // NodeCondition is a fault of a node that is still in contact. While it lasts, the node
 // gets no new tasks, and the leader places tasks that have not reached STARTING on other
 // nodes. Running tasks continue.
@@ -4732,7 +4875,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +4887,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +4900,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -4807,7 +4950,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +4962,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +4975,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -4931,7 +5074,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5086,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5099,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -5037,7 +5180,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5192,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5205,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Claim) GetKind() string {
@@ -5120,7 +5263,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5132,7 +5275,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5145,7 +5288,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -5232,7 +5375,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5244,7 +5387,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5257,7 +5400,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5303,7 +5446,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5315,7 +5458,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5328,7 +5471,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5397,7 +5540,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5409,7 +5552,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5422,7 +5565,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5484,7 +5627,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5639,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5652,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -5580,7 +5723,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5592,7 +5735,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5605,7 +5748,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -5679,7 +5822,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5691,7 +5834,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5704,7 +5847,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -5863,7 +6006,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5875,7 +6018,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5888,7 +6031,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -5931,7 +6074,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +6086,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6099,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -6024,7 +6167,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6036,7 +6179,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6049,7 +6192,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6201,7 +6344,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6356,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6369,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -6260,7 +6403,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6415,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6428,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -6304,7 +6447,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6316,7 +6459,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6329,7 +6472,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -6356,7 +6499,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6368,7 +6511,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6381,7 +6524,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6462,7 +6605,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6617,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6630,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6539,7 +6682,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6694,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6707,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6618,7 +6761,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6630,7 +6773,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,7 +6786,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6715,7 +6858,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6727,7 +6870,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6740,7 +6883,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -6839,7 +6982,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6851,7 +6994,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6864,7 +7007,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -6897,7 +7040,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6909,7 +7052,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6922,7 +7065,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -6979,7 +7122,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7134,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7004,7 +7147,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -7083,7 +7226,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7095,7 +7238,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7108,7 +7251,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -7310,7 +7453,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7322,7 +7465,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7335,7 +7478,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -7370,7 +7513,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7382,7 +7525,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7395,7 +7538,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Ulimit) GetName() string {
@@ -7460,7 +7603,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7472,7 +7615,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7485,7 +7628,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7650,7 +7793,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7662,7 +7805,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7675,7 +7818,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Task) GetId() []byte {
@@ -7829,14 +7972,16 @@ type TaskStatus struct {
 	// Reason why the task failed or was rejected. May be empty.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// Exit code of the container. Absent: the container has not exited.
-	ExitCode      *int32 `protobuf:"varint,6,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExitCode *int32 `protobuf:"varint,6,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
+	// The task was rejected because the registry of its image did not answer. From feature level 5.
+	RegistryUnreachable bool `protobuf:"varint,8,opt,name=registry_unreachable,json=registryUnreachable,proto3" json:"registry_unreachable,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7848,7 +7993,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7861,7 +8006,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -7899,6 +8044,13 @@ func (x *TaskStatus) GetExitCode() int32 {
 	return 0
 }
 
+func (x *TaskStatus) GetRegistryUnreachable() bool {
+	if x != nil {
+		return x.RegistryUnreachable
+	}
+	return false
+}
+
 // User is a person or program that calls managers with its own certificate. Managers read
 // the permissions from this record at each call, so a change takes effect at once.
 type User struct {
@@ -7926,7 +8078,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8090,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8103,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -8045,7 +8197,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8057,7 +8209,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8070,7 +8222,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8128,7 +8280,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +8292,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +8305,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Grant) GetTeam() string {
@@ -8217,7 +8369,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8229,7 +8381,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8242,7 +8394,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -8398,7 +8550,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8410,7 +8562,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8423,7 +8575,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8785,7 +8937,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fGenericEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\x03\x10\n" +
-	"\"\xcb\x04\n" +
+	"\"\x9b\x05\n" +
 	"\n" +
 	"NodeStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.NodeStateR\x05state\x12\x18\n" +
@@ -8809,7 +8961,21 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"conditions\x18\x0e \x03(\v2\x1c.skep.model.v1.NodeConditionR\n" +
 	"conditions\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x12#\n" +
-	"\rrestart_lease\x18\x15 \x01(\x03R\frestartLease\"u\n" +
+	"\rrestart_lease\x18\x15 \x01(\x03R\frestartLease\x12N\n" +
+	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\x86\x02\n" +
+	"\x10UnresponsiveTask\x12\x12\n" +
+	"\x04task\x18\x01 \x01(\fR\x04task\x12;\n" +
+	"\x05cause\x18\x02 \x01(\x0e2%.skep.model.v1.UnresponsiveTask.CauseR\x05cause\x12#\n" +
+	"\rprogram_ended\x18\x03 \x01(\bR\fprogramEnded\x12\x14\n" +
+	"\x05stuck\x18\x04 \x01(\bR\x05stuck\"f\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"CAUSE_DISK\x10\x01\x12\x11\n" +
+	"\rCAUSE_RUNTIME\x10\x02\x12\x0e\n" +
+	"\n" +
+	"CAUSE_SHIM\x10\x03\x12\x13\n" +
+	"\x0fCAUSE_CONTAINER\x10\x04\"u\n" +
 	"\rNodeCondition\x124\n" +
 	"\x04type\x18\x01 \x01(\x0e2 .skep.model.v1.NodeConditionTypeR\x04type\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -9122,14 +9288,15 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06memory\x18  \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12\x15\n" +
 	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
 	"\thost_lost\x18\" \x01(\bR\bhostLost\x12 \n" +
-	"\vinterrupted\x18# \x01(\bR\vinterruptedJ\x04\b\x0f\x10\x1e\"\xb9\x01\n" +
+	"\vinterrupted\x18# \x01(\bR\vinterruptedJ\x04\b\x0f\x10\x1e\"\xec\x01\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x19\n" +
 	"\bagent_at\x18\x03 \x01(\x03R\aagentAt\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
-	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01B\f\n" +
+	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01\x121\n" +
+	"\x14registry_unreachable\x18\b \x01(\bR\x13registryUnreachableB\f\n" +
 	"\n" +
 	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xff\x02\n" +
 	"\x04User\x12'\n" +
@@ -9245,13 +9412,14 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12NODE_STATE_UNKNOWN\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x14\n" +
-	"\x10NODE_STATE_READY\x10\x03*\xe4\x01\n" +
+	"\x10NODE_STATE_READY\x10\x03*\x8f\x02\n" +
 	"\x11NodeConditionType\x12#\n" +
 	"\x1fNODE_CONDITION_TYPE_UNSPECIFIED\x10\x00\x12*\n" +
 	"&NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE\x10\x01\x12+\n" +
 	"'NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE\x10\x02\x12%\n" +
 	"!NODE_CONDITION_TYPE_DISK_PRESSURE\x10\x03\x12*\n" +
-	"&NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND\x10\x04*k\n" +
+	"&NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND\x10\x04\x12)\n" +
+	"%NODE_CONDITION_TYPE_DISK_UNRESPONSIVE\x10\x05*k\n" +
 	"\bFarewell\x12\x18\n" +
 	"\x14FAREWELL_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13FAREWELL_RESTARTING\x10\x01\x12\x14\n" +
@@ -9357,8 +9525,8 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_model_proto_rawDescData
 }
 
-var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 30)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -9389,255 +9557,259 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(TokenEnd)(0),                // 26: skep.model.v1.TokenEnd
 	(TokenVerdict)(0),            // 27: skep.model.v1.TokenVerdict
 	(RenewalWait_Verdict)(0),     // 28: skep.model.v1.RenewalWait.Verdict
-	(*Meta)(nil),                 // 29: skep.model.v1.Meta
-	(*Cluster)(nil),              // 30: skep.model.v1.Cluster
-	(*UnlockKeyReservation)(nil), // 31: skep.model.v1.UnlockKeyReservation
-	(*Condemnation)(nil),         // 32: skep.model.v1.Condemnation
-	(*Condemned)(nil),            // 33: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),      // 34: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),              // 35: skep.model.v1.DataKey
-	(*KeyHolder)(nil),            // 36: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),          // 37: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),      // 38: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),               // 39: skep.model.v1.RootCA
-	(*RootLink)(nil),             // 40: skep.model.v1.RootLink
-	(*ExternalCA)(nil),           // 41: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),       // 42: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),         // 43: skep.model.v1.RootRotation
-	(*RootKey)(nil),              // 44: skep.model.v1.RootKey
-	(*FormerRoot)(nil),           // 45: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),      // 46: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),        // 47: skep.model.v1.RootStraggler
-	(*Node)(nil),                 // 48: skep.model.v1.Node
-	(*RenewalWait)(nil),          // 49: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),             // 50: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),      // 51: skep.model.v1.NodeDescription
-	(*DockerSocket)(nil),         // 52: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 53: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 54: skep.model.v1.NodeStatus
-	(*NodeCondition)(nil),        // 55: skep.model.v1.NodeCondition
-	(*Certificate)(nil),          // 56: skep.model.v1.Certificate
-	(*Member)(nil),               // 57: skep.model.v1.Member
-	(*Claim)(nil),                // 58: skep.model.v1.Claim
-	(*File)(nil),                 // 59: skep.model.v1.File
-	(*FileSpec)(nil),             // 60: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 61: skep.model.v1.FileReference
-	(*Network)(nil),              // 62: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 63: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 64: skep.model.v1.Attachment
-	(*Service)(nil),              // 65: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 66: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 67: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 68: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 69: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 70: skep.model.v1.Replicated
-	(*Global)(nil),               // 71: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 72: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 73: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 74: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 75: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 76: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 77: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 78: skep.model.v1.Limits
-	(*Placement)(nil),            // 79: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 80: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 81: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 82: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 83: skep.model.v1.Mount
-	(*Task)(nil),                 // 84: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 85: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 86: skep.model.v1.User
-	(*Login)(nil),                // 87: skep.model.v1.Login
-	(*Grant)(nil),                // 88: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 89: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 90: skep.model.v1.TokenUse
-	nil,                          // 91: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 92: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 93: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 94: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 95: skep.model.v1.Resources.GenericEntry
-	nil,                          // 96: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 97: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 98: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 99: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 100: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 101: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 102: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 103: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 104: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 105: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 106: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 107: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 108: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 109: skep.model.v1.ServiceCA
-	(WitnessMode)(0),             // 110: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 111: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 112: skep.model.v1.ServiceCertSettings
-	(*FileRotation)(nil),         // 113: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 114: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 115: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 116: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 117: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 118: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 119: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 120: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 121: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 122: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 123: skep.model.v1.Device
-	(BindRecursion)(0),           // 124: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 125: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 126: skep.model.v1.SlotMemory
+	(UnresponsiveTask_Cause)(0),  // 29: skep.model.v1.UnresponsiveTask.Cause
+	(*Meta)(nil),                 // 30: skep.model.v1.Meta
+	(*Cluster)(nil),              // 31: skep.model.v1.Cluster
+	(*UnlockKeyReservation)(nil), // 32: skep.model.v1.UnlockKeyReservation
+	(*Condemnation)(nil),         // 33: skep.model.v1.Condemnation
+	(*Condemned)(nil),            // 34: skep.model.v1.Condemned
+	(*CondemnationEnd)(nil),      // 35: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 36: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 37: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 38: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 39: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 40: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 41: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 42: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 43: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 44: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 45: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 46: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 47: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 48: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 49: skep.model.v1.Node
+	(*RenewalWait)(nil),          // 50: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 51: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 52: skep.model.v1.NodeDescription
+	(*DockerSocket)(nil),         // 53: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 54: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 55: skep.model.v1.NodeStatus
+	(*UnresponsiveTask)(nil),     // 56: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 57: skep.model.v1.NodeCondition
+	(*Certificate)(nil),          // 58: skep.model.v1.Certificate
+	(*Member)(nil),               // 59: skep.model.v1.Member
+	(*Claim)(nil),                // 60: skep.model.v1.Claim
+	(*File)(nil),                 // 61: skep.model.v1.File
+	(*FileSpec)(nil),             // 62: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 63: skep.model.v1.FileReference
+	(*Network)(nil),              // 64: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 65: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 66: skep.model.v1.Attachment
+	(*Service)(nil),              // 67: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 68: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 69: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 70: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 71: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 72: skep.model.v1.Replicated
+	(*Global)(nil),               // 73: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 74: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 75: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 76: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 77: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 78: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 79: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 80: skep.model.v1.Limits
+	(*Placement)(nil),            // 81: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 82: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 83: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 84: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 85: skep.model.v1.Mount
+	(*Task)(nil),                 // 86: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 87: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 88: skep.model.v1.User
+	(*Login)(nil),                // 89: skep.model.v1.Login
+	(*Grant)(nil),                // 90: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 91: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 92: skep.model.v1.TokenUse
+	nil,                          // 93: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 94: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 95: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 96: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 97: skep.model.v1.Resources.GenericEntry
+	nil,                          // 98: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 99: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 100: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 101: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 102: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 103: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 104: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 105: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 106: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 107: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 108: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 109: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 110: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 111: skep.model.v1.ServiceCA
+	(WitnessMode)(0),             // 112: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 113: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 114: skep.model.v1.ServiceCertSettings
+	(*FileRotation)(nil),         // 115: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 116: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 117: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 118: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 119: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 120: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 121: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 122: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 123: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 124: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 125: skep.model.v1.Device
+	(BindRecursion)(0),           // 126: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 127: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 128: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
-	29,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	37,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	39,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	35,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	36,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
-	32,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	34,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	107, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
-	31,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	108, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	109, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	33,  // 11: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	30,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
+	38,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	40,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	36,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	37,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	33,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
+	35,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	109, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	32,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
+	110, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	111, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	34,  // 11: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 12: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 13: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	33,  // 14: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	47,  // 15: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	91,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	38,  // 17: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	34,  // 14: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	48,  // 15: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	93,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	39,  // 17: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 18: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	110, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	111, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	112, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	113, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 21: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	112, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	114, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 23: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 24: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	43,  // 25: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	45,  // 26: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	46,  // 27: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	41,  // 28: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	42,  // 29: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	40,  // 30: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	44,  // 25: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	46,  // 26: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	47,  // 27: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	42,  // 28: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	43,  // 29: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	41,  // 30: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
 	7,   // 31: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	44,  // 32: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	44,  // 33: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	45,  // 32: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	45,  // 33: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
 	8,   // 34: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	41,  // 35: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	42,  // 35: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
 	9,   // 36: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	47,  // 37: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	29,  // 38: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	50,  // 39: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	48,  // 37: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	30,  // 38: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	51,  // 39: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
 	0,   // 40: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 41: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	51,  // 42: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	54,  // 43: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	56,  // 44: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	56,  // 45: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	49,  // 46: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	52,  // 42: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	55,  // 43: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	58,  // 44: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	58,  // 45: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	50,  // 46: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 47: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	92,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	94,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 49: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 50: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	53,  // 51: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	93,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	94,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	52,  // 54: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	54,  // 51: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	95,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	96,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	53,  // 54: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
 	25,  // 55: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	95,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	97,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
 	10,  // 57: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
 	12,  // 58: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	55,  // 59: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 60: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 61: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	29,  // 62: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 63: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	29,  // 64: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 65: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	60,  // 66: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	113, // 67: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	96,  // 68: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	29,  // 69: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	63,  // 70: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	97,  // 71: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	98,  // 72: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	29,  // 73: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	68,  // 74: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	74,  // 75: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	67,  // 76: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	64,  // 77: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	114, // 78: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	115, // 79: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	99,  // 80: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	116, // 81: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	66,  // 82: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	100, // 83: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	70,  // 84: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	71,  // 85: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	117, // 86: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	118, // 87: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	72,  // 88: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	72,  // 89: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	73,  // 90: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 91: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	69,  // 92: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	119, // 93: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 94: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 95: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 96: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 97: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 98: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 99: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	29,  // 100: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	76,  // 101: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	80,  // 102: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	53,  // 103: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	78,  // 104: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	79,  // 105: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	77,  // 106: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	69,  // 107: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	61,  // 108: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	61,  // 109: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	120, // 110: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	121, // 111: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	101, // 112: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	83,  // 113: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	102, // 114: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	82,  // 115: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	81,  // 116: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	122, // 117: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	123, // 118: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 119: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 120: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	103, // 121: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	104, // 122: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	124, // 123: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	24,  // 124: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	85,  // 125: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	64,  // 126: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	125, // 127: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	126, // 128: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 129: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	29,  // 130: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 131: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	56,  // 132: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	56,  // 133: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	88,  // 134: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	87,  // 135: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	105, // 136: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 137: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	29,  // 138: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 139: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	106, // 140: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	90,  // 141: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 142: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 143: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	144, // [144:144] is the sub-list for method output_type
-	144, // [144:144] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	57,  // 59: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	56,  // 60: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	29,  // 61: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 62: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 63: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	30,  // 64: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 65: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	30,  // 66: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 67: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	62,  // 68: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	115, // 69: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	98,  // 70: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	30,  // 71: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	65,  // 72: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	99,  // 73: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	100, // 74: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	30,  // 75: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	70,  // 76: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	76,  // 77: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	69,  // 78: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	66,  // 79: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	116, // 80: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	117, // 81: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	101, // 82: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	118, // 83: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	68,  // 84: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	102, // 85: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	72,  // 86: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	73,  // 87: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	119, // 88: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	120, // 89: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	74,  // 90: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	74,  // 91: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	75,  // 92: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 93: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	71,  // 94: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	121, // 95: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 96: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 97: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 98: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 99: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 100: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 101: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	30,  // 102: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	78,  // 103: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	82,  // 104: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	54,  // 105: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	80,  // 106: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	81,  // 107: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	79,  // 108: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	71,  // 109: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	63,  // 110: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	63,  // 111: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	122, // 112: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	123, // 113: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	103, // 114: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	85,  // 115: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	104, // 116: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	84,  // 117: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	83,  // 118: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	124, // 119: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	125, // 120: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 121: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 122: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	105, // 123: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	106, // 124: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	126, // 125: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	24,  // 126: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	87,  // 127: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	66,  // 128: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	127, // 129: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	128, // 130: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 131: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	30,  // 132: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 133: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	58,  // 134: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	58,  // 135: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	90,  // 136: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	89,  // 137: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	107, // 138: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 139: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	30,  // 140: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 141: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	108, // 142: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	92,  // 143: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 144: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 145: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	146, // [146:146] is the sub-list for method output_type
+	146, // [146:146] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9658,23 +9830,23 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[32].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[39].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[33].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[40].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[49].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[56].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[50].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[57].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
-			NumEnums:      29,
-			NumMessages:   78,
+			NumEnums:      30,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

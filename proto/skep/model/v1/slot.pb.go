@@ -89,9 +89,11 @@ type SlotMemory struct {
 	// Number of ends since a task has last run for five minutes.
 	ShortRuns uint32 `protobuf:"varint,3,opt,name=short_runs,json=shortRuns,proto3" json:"short_runs,omitempty"`
 	// At most 16 nodes, the oldest failure first.
-	Failures      []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Failures []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
+	// The revision that the slot had before, if no program of a later one can have started in it. From feature level 5.
+	FallbackRevision uint64 `protobuf:"varint,6,opt,name=fallback_revision,json=fallbackRevision,proto3" json:"fallback_revision,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SlotMemory) Reset() {
@@ -150,6 +152,13 @@ func (x *SlotMemory) GetFailures() []*TaskFailures {
 		return x.Failures
 	}
 	return nil
+}
+
+func (x *SlotMemory) GetFallbackRevision() uint64 {
+	if x != nil {
+		return x.FallbackRevision
+	}
+	return 0
 }
 
 // TaskFailures are the recent failures of the tasks of a slot on one node.
@@ -227,14 +236,15 @@ var File_skep_model_v1_slot_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_slot_proto_rawDesc = "" +
 	"\n" +
-	"\x18skep/model/v1/slot.proto\x12\rskep.model.v1\"\x9b\x01\n" +
+	"\x18skep/model/v1/slot.proto\x12\rskep.model.v1\"\xc8\x01\n" +
 	"\n" +
 	"SlotMemory\x12\x12\n" +
 	"\x04ends\x18\x01 \x01(\x04R\x04ends\x12\x1b\n" +
 	"\tend_times\x18\x02 \x03(\x03R\bendTimes\x12\x1d\n" +
 	"\n" +
 	"short_runs\x18\x03 \x01(\rR\tshortRuns\x127\n" +
-	"\bfailures\x18\x04 \x03(\v2\x1b.skep.model.v1.TaskFailuresR\bfailuresJ\x04\b\x05\x10\x06\"d\n" +
+	"\bfailures\x18\x04 \x03(\v2\x1b.skep.model.v1.TaskFailuresR\bfailures\x12+\n" +
+	"\x11fallback_revision\x18\x06 \x01(\x04R\x10fallbackRevisionJ\x04\b\x05\x10\x06\"d\n" +
 	"\fTaskFailures\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x0e\n" +
