@@ -64,7 +64,7 @@ func unpin(s *iostreams.Streams) *cli.Command {
 		Usage:     "let the tasks of pinned volumes run on other nodes, without the data",
 		ArgsUsage: "VOLUME...",
 		Description: "Use this if the node of a volume is lost for good. The data stays on the node, and the next task can start on another node with an empty volume. " +
-			`"ctl volume create --opt pin=true --node NODE VOLUME" pins the volume to its data again.`,
+			`Jobs with the volume wait until "ctl volume create --opt pin=true VOLUME" pins it again, so restore its data first.`,
 		Flags:  []cli.Flag{conn.TimeoutFlag(conn.AnswerTimeout)},
 		Before: requireVolume,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {

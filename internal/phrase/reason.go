@@ -39,8 +39,11 @@ func PinCommand(volume string) string {
 	return "ctl volume create --opt pin=true --node NODE " + volume
 }
 
-var pinCommand = regexp.MustCompile(regexp.QuoteMeta(PinCommand("")) + `\w[\w.-]*$`)
+// ConfirmPinCommand returns the command that pins a volume where it is, and so ends the wait of jobs.
+func ConfirmPinCommand(volume string) string { return "ctl volume create --opt pin=true " + volume }
 
-// FindPinCommand returns the [PinCommand] at the end of reason, or "". The rest of a reason can contain host names and
+var pinCommand = regexp.MustCompile(regexp.QuoteMeta(ConfirmPinCommand("")) + `(--node NODE )?\w[\w.-]*$`)
+
+// FindPinCommand returns the [PinCommand] or [ConfirmPinCommand] at the end of reason, or "". The rest of a reason can contain host names and
 // constraints, which must not become a command.
 func FindPinCommand(reason string) string { return pinCommand.FindString(reason) }

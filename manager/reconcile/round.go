@@ -131,7 +131,7 @@ func (r *round) service(service id.ID) outcome {
 	// The virtual addresses come first: without them, clients do not reach the tasks.
 	changed := sp.planVirtualAddresses(cmp.Or(plan.Service, svc), &o)
 	sp.planTasks(plan.Slots, &o)
-	if changed = sp.recordRequiredPins(sp.recordMissingVolume(sp.recordRefusal(changed, o.refusals))); changed != svc {
+	if changed = sp.recordMissingVolume(sp.recordRefusal(changed, o.refusals)); changed != svc {
 		sp.updateService(changed)
 	}
 	sp.reap(&o, plan.Needed)

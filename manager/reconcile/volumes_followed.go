@@ -110,7 +110,7 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 		return false
 	}
 	switch use := f.useOf(v); {
-	case RequiresPin(f.service, v.GetName()):
+	case v.GetConfirmed() && servicemode.IsJob(f.service.GetSpec()) && f.allowsNodeOf(number, v): // it has waited for this pin
 		return true
 	case use.own:
 		return false

@@ -198,11 +198,11 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 	}
 }
 
-// applyVolume marks the services that wait for a pinned volume, and the jobs, which record their pins. The end of a pin can also free the
+// applyVolume marks the services that wait for a pinned volume. The end of a pin can also free the
 // records of tasks that the volume has kept.
 func (w *watcher) applyVolume(snap *store.Snapshot, c store.Change) {
-	for s := range snap.Services() {
-		if c.Deleted || s.GetSpec().GetReplicatedJob() != nil {
+	if c.Deleted {
+		for s := range snap.Services() {
 			w.mark(idOf(s.GetId()))
 		}
 	}

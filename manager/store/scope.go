@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -74,7 +75,9 @@ func (sc teamScope) snapshot() *Snapshot {
 	s.revisions = all.revisions.where(func(r *modelv1.Revision) bool {
 		return r.GetMeta().GetVersion() == sc.writing || s.service(r.GetService()) != nil
 	})
-	s.claims = all.claims.where(func(c *modelv1.Claim) bool { return c.GetVersion() == sc.writing || s.nameOf(c.GetOwner()) != "" })
+	s.claims = all.claims.where(func(c *modelv1.Claim) bool {
+		return c.GetVersion() == sc.writing || s.nameOf(c.GetOwner()) != "" || sc.ownsMark(c)
+	})
 	s.tasks = all.tasks.where(func(t *Task) bool { return s.service(t.Service[:]) != nil })
 	s.taskCounts = all.taskCounts.where(func(c *serviceTasks) bool { return s.service(c.service[:]) != nil })
 	s.addresses = all.addresses.where(func(h *AddressHolder) bool {
@@ -125,7 +128,7 @@ func (tx *Tx) run(fn func(*Tx) error) error {
 	}
 	tx.ExpectAdmissionRules()
 	for _, op := range tx.unit.GetOperations() {
-		if !tx.mayWrite(objectOfOperation(op)) {
+		if !tx.mayWrite(objectOfOperation(op)) && !tx.scope.ownsMark(cmp.Or(op.GetClaim(), op.GetRelease())) {
 			return fmt.Errorf("the change concerns an object outside of the user's teams: %w", errdefs.ErrPermissionDenied)
 		}
 	}

@@ -61,9 +61,10 @@ func (e *explainer) awaitedVolume(svc *modelv1.Service, tasks []*store.Task) {
 	if svc.GetSpec().GetSchedule() == nil || slices.ContainsFunc(tasks, (*store.Task).HoldsReplica) {
 		return
 	}
-	if name := reconcile.AwaitedVolume(e.snap, svc, e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()); name != "" {
+	if names := reconcile.AwaitedVolumes(e.snap, svc); len(names) > 0 {
+		name := names[0]
 		e.add(rankFailing, fmt.Sprintf("%s: its next run will wait, because volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
-			phrase.PinCommand(name), "restore the data first, then confirm it on the node that ctl volume ls shows")
+			phrase.ConfirmPinCommand(name), "restore the data first, then pin it")
 	}
 }
 

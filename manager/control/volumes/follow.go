@@ -163,7 +163,7 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 func lostPinWarnings(snap *store.Snapshot, name string) []string {
 	var services []string
 	for svc := range snap.Services() {
-		if !svc.GetRemoving() && !reconcile.RequiresPin(svc, name) && followsPin(snap, svc, name) {
+		if !svc.GetRemoving() && !slices.Contains(reconcile.AwaitedVolumes(snap, svc), name) && followsPin(snap, svc, name) {
 			services = append(services, svc.GetSpec().GetName())
 		}
 	}
@@ -174,22 +174,19 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
 }
 
-// boundJobs returns the names of the jobs that are bound to the data of a volume, and of those among them that wait for it.
-func boundJobs(snap *store.Snapshot, name string) (all, waiting []string) {
+// waitingJobs returns the names of the jobs that wait for the pin of a volume.
+func waitingJobs(snap *store.Snapshot, name string) (jobs []string) {
 	for svc := range snap.Services() {
-		if !reconcile.RequiresPin(svc, name) || !mayMount(snap, idOf(svc.GetId()), name) {
-			continue
-		}
-		if all = append(all, svc.GetSpec().GetName()); reconcile.LacksData(snap, svc, name) {
-			waiting = append(waiting, svc.GetSpec().GetName())
+		if !svc.GetRemoving() && slices.Contains(reconcile.AwaitedVolumes(snap, svc), name) {
+			jobs = append(jobs, svc.GetSpec().GetName())
 		}
 	}
-	return all, waiting
+	return jobs
 }
 
 // continuingJobWarnings returns a warning if a new pin ends the wait of jobs. snap does not have the pin yet.
 func continuingJobWarnings(snap *store.Snapshot, name string, n *modelv1.Node) []string {
-	_, jobs := boundJobs(snap, name)
+	jobs := waitingJobs(snap, name)
 	if len(jobs) == 0 {
 		return nil
 	}
@@ -199,12 +196,12 @@ func continuingJobWarnings(snap *store.Snapshot, name string, n *modelv1.Node) [
 
 // waitingJobWarnings returns a warning if jobs will wait for the next pin of a volume.
 func waitingJobWarnings(snap *store.Snapshot, name string) []string {
-	jobs, _ := boundJobs(snap, name)
+	jobs := waitingJobs(snap, name)
 	if len(jobs) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("volume %s: the runs of %s wait until you confirm that the next volume has its data: %s",
-		name, display.ServiceNames(jobs), phrase.PinCommand(name))}
+	return []string{fmt.Sprintf("volume %s: the runs of %s wait for your next pin; restore the data first, then: %s",
+		name, display.ServiceNames(jobs), phrase.ConfirmPinCommand(name))}
 }
 
 // runningUserWarnings returns a warning if a ready node runs a task with v. An operator can have repeated the command for a lost node.
@@ -216,7 +213,7 @@ func runningUserWarnings(snap *store.Snapshot, v *modelv1.Volume) []string {
 	for t := range snap.TasksByNode(node) {
 		if t.HoldsReplica() && slices.Contains(t.Volumes, idOf(v.GetId())) {
 			when := ""
-			if jobs, _ := boundJobs(snap, v.GetName()); len(jobs) > 0 {
+			if jobs := waitingJobs(snap, v.GetName()); len(jobs) > 0 {
 				when = "jobs continue with the next pin, so restore missing data first, then "
 			}
 			return []string{fmt.Sprintf("volume %s: its node is ready, and task %s uses it; %sundo this with: ctl volume create --opt pin=true --node %s %[1]s",

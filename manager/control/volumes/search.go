@@ -403,8 +403,9 @@ func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *c
 	}
 	if v := snap.VolumeByName(msg.GetName()); v != nil {
 		answered, _ := request.IsAnswered(ctx, snap, msg) // pinVolume refuses an invalid request
-		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && answered {
-			n = chosen // by an earlier attempt of this request
+		confirms := (snap.UnpinnedAt(v.GetName()) != 0 || v.GetConfirmed()) && len(v.GetAlsoOn()) == 0
+		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && (answered || confirms) {
+			n = chosen // by an earlier attempt of this request, or by a service
 		}
 		return n, nil, nil
 	}

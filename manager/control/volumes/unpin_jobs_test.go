@@ -37,7 +37,7 @@ func (w searchWorld) loseData() {
 	w.wantPlaces("pending")
 }
 
-func TestABoundJobKeepsItsOldRunWaitingWhenItGetsAnotherVolume(t *testing.T) {
+func TestAJobKeepsItsOldRunWaitingWhenItGetsAnotherVolume(t *testing.T) {
 	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
 		w.pin("data")
 		job.Spec.Schedule = &modelv1.Schedule{Cron: "0 3 * * *"}
@@ -54,7 +54,7 @@ func TestABoundJobKeepsItsOldRunWaitingWhenItGetsAnotherVolume(t *testing.T) {
 	})
 }
 
-func TestABoundJobWaitsAgainAfterAChangeOfItsMountIsUndone(t *testing.T) {
+func TestAJobWaitsAgainAfterAChangeOfItsMountIsUndone(t *testing.T) {
 	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
 		w.pin("data")
 		w.Create(job)
@@ -66,7 +66,7 @@ func TestABoundJobWaitsAgainAfterAChangeOfItsMountIsUndone(t *testing.T) {
 }
 
 // The assignment leaves out a pin that has ended, so the node does not check the data.
-func TestABoundJobDoesNotStartATaskThatWasPlacedBeforeTheUnpin(t *testing.T) {
+func TestAJobDoesNotStartATaskThatWasPlacedBeforeTheUnpin(t *testing.T) {
 	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
 		w.pin("data")
 		w.Create(job)
@@ -86,12 +86,47 @@ func TestAJobThatWaitsBetweenItsRunsIsNamedUntilItContinues(t *testing.T) {
 		if got, want := w.unpin(), "restore missing data first, then undo this"; !strings.Contains(got, want) {
 			w.Errorf("unpin warns %q, want %q", got, want)
 		}
-		w.wantFinding("its next run will wait", "ctl volume create --opt pin=true --node NODE data")
+		w.wantFinding("its next run will wait", "ctl volume create --opt pin=true data")
 		for _, want := range []bool{true, false} {
 			resp, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: "dev02", Options: map[string]string{"pin": "true"}})
 			if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || strings.Contains(got, "service db continue with the files on node dev02") != want {
 				w.Errorf("the pin warns %q, %v; want the job in it: %v", got, err, want)
 			}
+		}
+	})
+}
+
+func TestOnlyANewJobThatCanRestoreGetsAnUnpinnedVolume(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		schedule *modelv1.Schedule
+		readOnly bool
+		want     string
+	}{
+		"restore":   {want: "dev01"},
+		"read-only": {readOnly: true, want: "pending"},
+		"scheduled": {schedule: &modelv1.Schedule{Cron: "0 3 * * *"}, want: "pending"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+				w.pin("data")
+				w.unpin()
+				job.Spec.Schedule, job.Template.Container.Mounts[0].ReadOnly = tt.schedule, tt.readOnly
+				w.Create(job)
+				w.restart()
+				w.wantPlaces(tt.want)
+			})
+		})
+	}
+}
+
+func TestNoJobWaitsForAPinThatNeverHadData(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		job.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+		w.Create(job)
+		w.Settle(swarmtest.Ends(taskstate.Rejected, "no such image"))
+		if got := w.unpin(); strings.Contains(got, "wait") || w.Snapshot().HasUnpinned() {
+			w.Errorf("unpin warns %q, and marks the name: %v; want no wait", got, w.Snapshot().HasUnpinned())
 		}
 	})
 }

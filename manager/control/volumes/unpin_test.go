@@ -129,7 +129,7 @@ func TestAJobWaitsForTheNextPin(t *testing.T) {
 			w.wantPlaces("pending")
 			w.restart()
 			w.wantPlaces("pending")
-			w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true --node NODE data")
+			w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true data")
 			if err := w.createPin("dev02"); err != nil {
 				t.Fatal(err)
 			}
@@ -169,16 +169,17 @@ func TestAJobWaitsUntilAnOperatorConfirmsThePinThatAServiceHasSet(t *testing.T) 
 		w.Create(job)
 		w.wantPlaces("dev03*")
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		w.MarkDown(1, w.Snapshot().Now().UnixNano())
 		w.unpin()
 		w.wantPlaces("pending")
-		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.Snapshot().VolumeByName("data").GetId()}}
-		w.reportVolumes(1)
-		w.wantPin("data", "dev01")
+		w.nodes[2] = []*modelv1.NodeVolume{{Name: "data", Id: w.Snapshot().VolumeByName("data").GetId()}}
+		w.reportVolumes(2)
+		w.wantPin("data", "dev02")
 		w.wantPlaces("pending")
-		w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true --node NODE data")
-		if err := w.createPin("dev01"); err != nil {
+		w.wantFinding("volume data was unpinned", "ctl volume create --opt pin=true data")
+		if err := w.createPin("self"); err != nil {
 			t.Fatal(err)
 		}
-		w.wantPlaces("dev01*")
+		w.wantPlaces("dev02*")
 	})
 }

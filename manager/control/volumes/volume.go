@@ -116,7 +116,10 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
-		chosen.Confirmed = tx.FeatureLevel() >= featurelevel.Fifth
+		chosen.Confirmed = tx.UnpinnedAt(chosen.GetName()) != 0 || tx.VolumeByName(chosen.GetName()).GetConfirmed()
+		if err := tx.ClearUnpinned(chosen.GetName()); err != nil {
+			return err
+		}
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
 			if err := tx.PutVolume(chosen); err != nil {
@@ -338,6 +341,11 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		v := tx.Volume(x)
 		if v == nil {
 			return nil
+		}
+		if v.GetUsed() {
+			if err := tx.MarkUnpinned(v.GetName()); err != nil {
+				return err
+			}
 		}
 		resp.Warnings = []string{fmt.Sprintf("volume %s: its data stays on node %s; the next task can start on another node, with an empty volume", v.GetName(), volumeNode(tx.Snapshot, v))}
 		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), waitingJobWarnings(tx.Snapshot, v.GetName()),

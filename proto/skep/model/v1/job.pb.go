@@ -330,11 +330,8 @@ type JobStatus struct {
 	LastCompleted *JobRun `protobuf:"bytes,5,opt,name=last_completed,json=lastCompleted,proto3" json:"last_completed,omitempty"`
 	// When the job got its cron expression and time zone. Earlier times are not missed runs. 0: before feature level 5.
 	ScheduledSince int64 `protobuf:"varint,6,opt,name=scheduled_since,json=scheduledSince,proto3" json:"scheduled_since,omitempty"`
-	// The ids of the job's volumes that are pinned, or were, by name. A task waits unless the name is pinned with this id,
-	// or is that of a confirmed volume. Only the reconcile loop writes them. From feature level 5.
-	RequiredPins  map[string][]byte `protobuf:"bytes,7,rep,name=required_pins,json=requiredPins,proto3" json:"required_pins,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobStatus) Reset() {
@@ -407,13 +404,6 @@ func (x *JobStatus) GetScheduledSince() int64 {
 		return x.ScheduledSince
 	}
 	return 0
-}
-
-func (x *JobStatus) GetRequiredPins() map[string][]byte {
-	if x != nil {
-		return x.RequiredPins
-	}
-	return nil
 }
 
 // JobRun is one execution of a job.
@@ -555,7 +545,7 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\btimezone\x18\x02 \x01(\tR\btimezone\x128\n" +
 	"\aoverlap\x18\x03 \x01(\x0e2\x1e.skep.model.v1.ScheduleOverlapR\aoverlap\x12\x1a\n" +
 	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\rR\x04keep\"\x9e\x03\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\"\x92\x02\n" +
 	"\tJobStatus\x12)\n" +
 	"\x04runs\x18\x01 \x03(\v2\x15.skep.model.v1.JobRunR\x04runs\x12'\n" +
 	"\x0fscheduled_until\x18\x02 \x01(\x03R\x0escheduledUntil\x12\x1d\n" +
@@ -563,11 +553,7 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"skipped_at\x18\x03 \x01(\x03R\tskippedAt\x12%\n" +
 	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\x12<\n" +
 	"\x0elast_completed\x18\x05 \x01(\v2\x15.skep.model.v1.JobRunR\rlastCompleted\x12'\n" +
-	"\x0fscheduled_since\x18\x06 \x01(\x03R\x0escheduledSince\x12O\n" +
-	"\rrequired_pins\x18\a \x03(\v2*.skep.model.v1.JobStatus.RequiredPinsEntryR\frequiredPins\x1a?\n" +
-	"\x11RequiredPinsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xbe\x02\n" +
+	"\x0fscheduled_since\x18\x06 \x01(\x03R\x0escheduledSinceJ\x04\b\a\x10\b\"\xbe\x02\n" +
 	"\x06JobRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -607,7 +593,7 @@ func file_skep_model_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_skep_model_v1_job_proto_goTypes = []any{
 	(ScheduleOverlap)(0),  // 0: skep.model.v1.ScheduleOverlap
 	(JobRunState)(0),      // 1: skep.model.v1.JobRunState
@@ -616,19 +602,17 @@ var file_skep_model_v1_job_proto_goTypes = []any{
 	(*Schedule)(nil),      // 4: skep.model.v1.Schedule
 	(*JobStatus)(nil),     // 5: skep.model.v1.JobStatus
 	(*JobRun)(nil),        // 6: skep.model.v1.JobRun
-	nil,                   // 7: skep.model.v1.JobStatus.RequiredPinsEntry
 }
 var file_skep_model_v1_job_proto_depIdxs = []int32{
 	0, // 0: skep.model.v1.Schedule.overlap:type_name -> skep.model.v1.ScheduleOverlap
 	6, // 1: skep.model.v1.JobStatus.runs:type_name -> skep.model.v1.JobRun
 	6, // 2: skep.model.v1.JobStatus.last_completed:type_name -> skep.model.v1.JobRun
-	7, // 3: skep.model.v1.JobStatus.required_pins:type_name -> skep.model.v1.JobStatus.RequiredPinsEntry
-	1, // 4: skep.model.v1.JobRun.state:type_name -> skep.model.v1.JobRunState
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	1, // 3: skep.model.v1.JobRun.state:type_name -> skep.model.v1.JobRunState
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_job_proto_init() }
@@ -642,7 +626,7 @@ func file_skep_model_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_job_proto_rawDesc), len(file_skep_model_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -47,9 +47,7 @@ type Volume struct {
 	Move *VolumeMove `protobuf:"bytes,22,opt,name=move,proto3" json:"move,omitempty"`
 	// A move of the data has begun once, so another node can have an old copy. Apply sets it.
 	Moved bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
-	// An operator has pinned this data with CreateVolume, so jobs accept it in place of an earlier volume with the name.
-	// A pin that a service sets is not confirmed, because its volume can be empty.
-	// From feature level 5.
+	// An operator has pinned this data with CreateVolume in place of an unpinned volume with the name. From feature level 5.
 	Confirmed     bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
