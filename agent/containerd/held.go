@@ -24,7 +24,7 @@ const keptImageFile = "image"
 // another host, and the creation would fill an empty volume from an image that may never run.
 func (c *controller) PrepareHeld(ctx context.Context) error {
 	return c.prepare(ctx, func(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
-		if err := c.checkProgram(ctx, tmpl, img); err != nil {
+		if err := c.preflight(ctx, tmpl, img); err != nil {
 			return c.createError(err)
 		}
 		if !volumespec.HasNamedVolumes(c.spec.Template) {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -101,6 +103,56 @@ func TestAHeldTaskWithoutItsProgramIsRejected(t *testing.T) {
 		c := th.runtime.Task(th.spec(tmpl))
 		if err := c.PrepareHeld(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), `program "/srv2": no such file`) {
 			t.Errorf("%s: got %v, want a rejection that names the program", name, err)
+		}
+		th.must(c.Remove(th.ctx))
+	}
+}
+
+// TestAHeldTaskIsRejectedForAFaultThatWouldFailItsStart also starts each task without the checks, to compare them with runc.
+func TestAHeldTaskIsRejectedForAFaultThatWouldFailItsStart(t *testing.T) {
+	th := newTestHost(t)
+	file := filepath.Join(th.Dir, "file")
+	th.must(os.WriteFile(file, nil, 0o600))
+	bind := func(source, target string) []*modelv1.Mount {
+		return []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: source, Target: target}}
+	}
+	for want, fault := range map[string]*modelv1.ContainerSpec{
+		"sysctl net.core.somaxcon":        {Sysctls: map[string]string{"net.core.somaxcon": "1024"}},
+		"sysctl vm.none":                  {Sysctls: map[string]string{"vm.none": "1"}},
+		`mount at "/bin"`:                 {Mounts: bind(file, "/bin")},
+		`mount at "/etc/passwd"`:          {Mounts: bind(t.TempDir(), "/etc/passwd")},
+		`user "nobody2"`:                  {User: "nobody2"},
+		`user "app:none"`:                 {User: "app:none"},
+		`groups ["none"]`:                 {Groups: []string{"none"}},
+		`working directory "/etc/passwd"`: {Dir: "/etc/passwd"},
+	} {
+		tmpl := networked(shell("true"))
+		proto.Merge(tmpl.Container, fault)
+		stored := proto.CloneOf(tmpl)
+		stored.Container.Mounts = append(stored.Container.Mounts, volumeMount("data", "/data"))
+		for name, held := range map[string]*modelv1.TaskTemplate{"without a volume": tmpl, "with a volume": stored} {
+			c := th.runtime.Task(th.spec(held))
+			if err := c.PrepareHeld(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: got %v, want a rejection with %s", name, err, want)
+			}
+			th.must(c.Remove(th.ctx))
+		}
+		c := th.runtime.Task(th.spec(tmpl))
+		if c.Prepare(th.ctx) == nil && c.Start(th.ctx) == nil {
+			t.Errorf("%s: the task starts without the checks", want)
+		}
+		th.must(c.Remove(th.ctx))
+	}
+}
+
+func TestAHeldTaskWithAVolumeCanHaveAnyUserThatStarts(t *testing.T) {
+	th := newTestHost(t)
+	for _, user := range []string{"", "app", "app:", ":", "4711", "4711:4712", "app:4712"} {
+		tmpl := withVolume("conf")
+		tmpl.Defaults, tmpl.Container.User, tmpl.Container.Groups = 2, user, []string{"4713"}
+		c := th.runtime.Task(th.spec(tmpl))
+		if err := c.PrepareHeld(th.ctx); err != nil {
+			t.Errorf("user %q: %v", user, err)
 		}
 		th.must(c.Remove(th.ctx))
 	}

@@ -22,16 +22,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checkProgram returns an error if the image shows that the program of a task cannot start. runc finds that only at the
-// start, when the task before it has stopped.
-func (c *controller) checkProgram(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
-	about, err := img.Spec(ctx)
-	if err != nil {
-		return err
-	}
-	return c.readImage(ctx, img, func(root string) error { return findProgram(os.DirFS(root), tmpl, about.Config) })
-}
-
 // readImage mounts the files of an image while read runs. Its snapshot has the name of the container, which must not exist
 // yet, so the removal of the task also finds what a crash has left.
 func (c *controller) readImage(ctx context.Context, img client.Image, read func(root string) error) error {
@@ -79,15 +69,23 @@ func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.Image
 			file = workdir(config, c) + "/" + file
 		}
 		switch info, err := files.stat(file); {
-		case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
-		case err != nil, info.Mode().IsRegular() && info.Mode()&0o111 != 0:
+		case isMissing(err):
+		case err != nil:
 			return nil
+		case info.Mode().IsRegular() && info.Mode()&0o111 != 0:
+			missing := files.missingInterpreter(file)
+			if missing == "" {
+				return nil
+			}
+			fault = fmt.Sprintf("its interpreter %q is not in the image", missing)
 		default:
 			fault = "it is not executable"
 		}
 	}
 	return fmt.Errorf("program %q: %s", argv[0], fault)
 }
+
+func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
 // programPaths returns the files that a program's name can mean.
 func programPaths(name string, env []string) (all []string) {
@@ -119,15 +117,24 @@ func mountTargets(tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) []st
 // containerFiles are the files of an image, with the paths that mounts will hide.
 type containerFiles struct {
 	image   fs.FS
-	mounted map[string]bool // without links
+	mounted map[string]int // the number of mounts at each path without links
 }
 
 func newContainerFiles(image fs.FS, targets []string) containerFiles {
-	f := containerFiles{image, make(map[string]bool)}
+	f := containerFiles{image, make(map[string]int)}
 	for _, target := range targets {
 		if resolved, err := (containerFiles{image: image}).resolve(target); err == nil {
-			f.mounted[resolved] = true
+			f.mounted[resolved]++
 		}
+	}
+	return f
+}
+
+// withoutMount returns the files that one of the mounts finds at its target.
+func (f containerFiles) withoutMount(target string) containerFiles {
+	f.mounted = maps.Clone(f.mounted)
+	if resolved, err := (containerFiles{image: f.image}).resolve(target); err == nil {
+		f.mounted[resolved]--
 	}
 	return f
 }
@@ -151,7 +158,7 @@ func (f containerFiles) resolve(file string) (string, error) {
 	at, rest := "/", strings.Split(file, "/")
 	for steps := 0; len(rest) > 0; steps++ {
 		next := path.Join(at, rest[0])
-		if rest = rest[1:]; f.mounted[next] || steps > maxPathSteps {
+		if rest = rest[1:]; f.mounted[next] > 0 || steps > maxPathSteps {
 			return "", errUnknownFile
 		}
 		target, err := fs.ReadLink(f.image, path.Join(".", next))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,10 +12,11 @@ import (
 
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/pkg/oci"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
-	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/internal/tarcopy"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // userFiles are the files with the names of users and groups.
@@ -43,14 +43,31 @@ func (r *Runtime) withUser(user string, groups []string) oci.SpecOpts {
 		if err != nil {
 			return err
 		}
-		return r.readSnapshot(mounts, func(dir string) error {
-			root, err := tarcopy.OpenRoot(dir)
-			if err != nil {
-				return err
-			}
-			return errors.Join(r.setUser(ctx, root, s, orDefault(user, "0"), groups), root.Close())
-		})
+		return r.readSnapshot(mounts, func(dir string) error { return r.setImageUser(ctx, dir, s, user, groups) })
 	}
+}
+
+// checkUser returns the error that withUser will return for the image that is mounted at dir.
+func (r *Runtime) checkUser(ctx context.Context, dir string, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) error {
+	defaults, err := defaultsNumbered(tmpl.GetDefaults())
+	if err != nil {
+		return err
+	}
+	user, groups := defaults.user(config, tmpl.GetContainer()), tmpl.GetContainer().GetGroups()
+	if onlyIDs.MatchString(user) && len(groups) == 0 {
+		return nil
+	}
+	unused := &specs.Spec{Process: &specs.Process{}, Linux: &specs.Linux{}}
+	return r.setImageUser(ctx, dir, unused, user, groups)
+}
+
+// setImageUser is setUser for the image that is mounted at dir.
+func (r *Runtime) setImageUser(ctx context.Context, dir string, s *specs.Spec, user string, groups []string) error {
+	root, err := tarcopy.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.setUser(ctx, root, s, orDefault(user, "0"), groups), root.Close())
 }
 
 // setUser sets the user and groups of the process in s. root is the root directory of its container.
@@ -99,7 +116,7 @@ func copyUserFiles(root *tarcopy.Tree, dir string) error {
 	}
 	for _, name := range userFiles {
 		from, err := root.OpenFile("/etc/" + name)
-		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		if isMissing(err) {
 			continue
 		}
 		if err != nil {
