@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -219,9 +220,14 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 		kind = "config"
 	}
 	have := d.have.files(f.Kind)[name]
+	foreign := have == nil && d.have.team != nil && !teamspec.Owns(d.have.team, name)
 	switch {
-	case f.External && have == nil && d.have.team != nil && !teamspec.Owns(d.have.team, name):
+	case foreign && f.External:
 		d.fault(f.Path, fmt.Errorf("team %s may use only its own %ss; create one, and add: name: %s_%s", d.have.team.GetName(), kind, d.Name, name))
+		d.dropReferences(f)
+	case foreign && d.isUsed(f):
+		d.fault(f.Path, fmt.Errorf("team %s may use only its own %ss; change its name to %s_%s", d.have.team.GetName(), kind, d.Name, name))
+		d.dropReferences(f)
 	case f.External && have == nil:
 		d.fault(f.Path, fmt.Errorf("%s %s does not exist; create it with: ctl %s create %s FILE", kind, name, kind, name))
 	case f.External || have == nil:
@@ -239,6 +245,27 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 		}
 	}
 	return nil
+}
+
+func refersTo(f stackspec.File) func(*modelv1.FileReference) bool {
+	return func(r *modelv1.FileReference) bool { return r.GetName() == f.Spec.GetName() }
+}
+
+func (d *deployment) isUsed(f stackspec.File) bool {
+	return slices.ContainsFunc(d.Services, func(s stackspec.Service) bool {
+		return slices.ContainsFunc(filespec.ReferencesOf(f.Kind, s.Template), refersTo(f))
+	})
+}
+
+// dropReferences removes a refused secret or config from the services. The trial would refuse each use again, with another remedy.
+func (d *deployment) dropReferences(f stackspec.File) {
+	for _, s := range d.Services {
+		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
+			s.Template.Secrets = slices.DeleteFunc(s.Template.GetSecrets(), refersTo(f))
+		} else {
+			s.Template.Configs = slices.DeleteFunc(s.Template.GetConfigs(), refersTo(f))
+		}
+	}
 }
 
 func otherData(kind, name string) error {
