@@ -131,7 +131,7 @@ func runWithDaemons(t *testing.T, dir string) {
 			"ready": ready, "small": mountSmall, "word": word, "until": until, "page": page, "documented": documented,
 			"cut": truncate, "absent": absent, "showcerts": showcerts, "presents": presents,
 			"guide": writeGuide, "need": need, "listening": listening, "push": images.push, "issuer": issuer,
-			"cosignkey": publicKey(t), "mend": mend,
+			"cosignkey": publicKey(t), "mend": mend, "supply": supply, "admit": admit,
 		},
 	})
 }
