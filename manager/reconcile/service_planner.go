@@ -195,7 +195,7 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 	return places
 }
 
-// placeRevision places tasks of one revision: first those whose named node accepts them, then the others.
+// placeRevision places tasks of one revision: first those whose named node accepts them or that stay with their data, then the others.
 func (sp *servicePlanner) placeRevision(number uint64, requests []placementRequest, o *outcome) []placement {
 	g, places := sp.group(revision{sp.id, number}), make([]placement, len(requests))
 	var rest []placementRequest
@@ -205,6 +205,8 @@ func (sp *servicePlanner) placeRevision(number uint64, requests []placementReque
 			old := sp.predecessorOf(g, r)
 			sp.vacate(g, old)
 			places[i] = sp.placeOn(number, node, old, o)
+		} else if p, stays := sp.placeWithData(number, r, o); stays {
+			places[i] = p
 		} else {
 			rest, at = append(rest, r), append(at, i)
 		}

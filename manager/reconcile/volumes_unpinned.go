@@ -66,19 +66,25 @@ func (sp *servicePlanner) unpinnedUsers() map[string]*store.Task {
 }
 
 // dataLocators returns the tasks whose records stay in addition to the history, because nothing else shows where the data
-// of a slot is: the newest one that may have used its volumes, and the newest one that has certainly had a container.
+// of a slot is: the newest one that may have used its volumes, the newest one that has certainly had a container, and the newest one that has served.
 func (sp *servicePlanner) dataLocators() map[id.ID]bool {
 	mounts := sp.snap.Revision(sp.id, sp.service.GetTarget()).GetTemplate().GetContainer().GetMounts()
 	if !slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return featurelevel.IsVolume(m) && m.GetSource() != "" }) {
 		return nil
 	}
 	kept := make(map[id.ID]bool)
-	seen, found := make(map[uint64]bool), make(map[uint64]bool) // by slot
+	seen, found, served := make(map[uint64]bool), make(map[uint64]bool), make(map[uint64]bool) // by slot
 	for _, t := range slices.Backward(sp.tasks) {
-		if t.Desired == taskstate.Remove || t.Run != 0 || t.Node.IsZero() || !mayHaveUsed(t) || found[t.Slot] {
+		if t.Desired == taskstate.Remove || t.Run != 0 || t.Node.IsZero() {
 			continue
 		}
-		kept[t.ID] = !seen[t.Slot] || t.HadContainer()
+		if hasServed(t) && !served[t.Slot] {
+			kept[t.ID], served[t.Slot] = true, true
+		}
+		if !mayHaveUsed(t) || found[t.Slot] {
+			continue
+		}
+		kept[t.ID] = kept[t.ID] || !seen[t.Slot] || t.HadContainer()
 		seen[t.Slot], found[t.Slot] = true, t.HadContainer()
 	}
 	return kept

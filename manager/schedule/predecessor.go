@@ -68,6 +68,19 @@ func (b *Board) RefusalInPlaceOf(g *Group, old Predecessor) (reason string, lack
 	return (&nodeLoad{Node: l.Node, used: l.used.minus(old.Reserve)}).reason(g, filters)
 }
 
+// AcceptsInPlaceOf reports whether the node of old accepts a task of the group after the end of old. The caller has not vacated old.
+func (b *Board) AcceptsInPlaceOf(g *Group, old Predecessor) bool {
+	l := b.byID[old.Node]
+	if l == nil {
+		return false
+	}
+	replicas := l.byService[g.Service] + l.vacating[g.Service]
+	if old.Wanted {
+		replicas--
+	}
+	return (&nodeLoad{Node: l.Node, used: l.used.minus(old.Reserve), byService: map[id.ID]int{g.Service: replicas}}).accepts(g, filters)
+}
+
 // minus returns what r has more than o.
 func (r Resources) minus(o Resources) Resources {
 	rest := Resources{NanoCPUs: max(0, r.NanoCPUs-o.NanoCPUs), MemoryBytes: max(0, r.MemoryBytes-o.MemoryBytes), Ports: slices.Clone(r.Ports)}

@@ -274,6 +274,15 @@ func (g *Group) Refusal(n *Node) string {
 	return reason
 }
 
+// AwaitsContact reports whether n gets no task of the group only because it is not connected. It is ready or down within a lease.
+func (g *Group) AwaitsContact(n Node) bool {
+	if n.State == modelv1.NodeState_NODE_STATE_READY || n.State == modelv1.NodeState_NODE_STATE_DOWN {
+		return false
+	}
+	n.State = modelv1.NodeState_NODE_STATE_READY
+	return g.Refusal(&n) == ""
+}
+
 // A Board is the scheduler's view of the cluster during one round of placements. It must
 // not be used concurrently.
 type Board struct {
