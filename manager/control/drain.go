@@ -1,6 +1,7 @@
 package control
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -76,15 +77,16 @@ func requestedLeaveBy(snap *store.Snapshot, msg *controlv1.UpdateNodeRequest) in
 	return snap.Now().UnixNano() + deadline
 }
 
-// strandedWarnings names the tasks that must leave the changed node n and find no other one. snap has the node before the change.
-func strandedWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string) {
+// leaveWarnings names the tasks that must leave the changed node n and leave data there, or find no other node. snap has the node before the change.
+func leaveWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string) {
 	type place struct {
 		service id.ID
 		slot    uint64
 	}
 	n, leaving := withRequestedRole(n), make(map[place]bool)
 	var services []id.ID
-	for _, t := range display.NewEvictions(snap).Staying(n) {
+	tasks := display.NewEvictions(snap).Staying(n)
+	for _, t := range tasks {
 		if t.Slot != 0 { // a task of a global service needs no other node
 			leaving[place{t.Service, t.Slot}], services = true, append(services, t.Service)
 		}
@@ -109,5 +111,23 @@ func strandedWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string)
 	for _, e := range stranded.effects() {
 		warnings = append(warnings, strings.TrimSuffix(e.GetText(), "."))
 	}
+	return append(warnings, dataWarnings(snap, n, tasks)...)
+}
+
+// dataWarnings names the local volumes that tasks leave on n.
+func dataWarnings(snap *store.Snapshot, n *modelv1.Node, tasks []*store.Task) (warnings []string) {
+	users := make(map[string][]*store.Task)
+	for _, t := range tasks {
+		for _, name := range reconcile.LocalVolumes(snap, t) {
+			if !t.Held() && !slices.Contains(users[name], t) {
+				users[name] = append(users[name], t)
+			}
+		}
+	}
+	for name, tasks := range users {
+		warnings = append(warnings, fmt.Sprintf("on another node, %s will start without the data of volume %s, which stays on %s",
+			display.TaskNames(snap, tasks), name, display.NodeName(n)))
+	}
+	slices.Sort(warnings)
 	return warnings
 }

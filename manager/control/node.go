@@ -120,7 +120,7 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 		return nil, err
 	}
 	if changed != nil { // nil for a repeated request
-		warnings = append(warnings, strandedWarnings(before, changed)...)
+		warnings = append(warnings, leaveWarnings(before, changed)...)
 	}
 	snap := s.snapshot()
 	n := snap.Node(a.Object)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -73,9 +74,10 @@ func (e *taskEvent) size() int {
 // These actions of tasks are not task states. A pending event follows each change of the
 // reason for which a task waits.
 const (
-	create  = "create"
-	destroy = "destroy"
-	pending = "pending"
+	create   = "create"
+	destroy  = "destroy"
+	pending  = "pending"
+	dataLeft = "data-left"
 )
 
 // task adds the events of a changed task.
@@ -93,10 +95,24 @@ func (eb *eventBuilder) task(old, t *store.Task) {
 		if t.Node.IsZero() && t.Reason != old.Reason && t.Reason != "" && !t.Terminal() {
 			eb.addTaskEvent(t, pending)
 		}
+		if !old.HadContainer() && t.HadContainer() {
+			eb.leftData(t)
+		}
 		if old.Observed != t.Observed {
 			eb.addTaskEvent(t, taskstate.Name(t.Observed))
 		}
 	}
+}
+
+// leftData adds an event if the latest data of the slot of t is on another node.
+func (eb *eventBuilder) leftData(t *store.Task) {
+	data, isLatest := reconcile.LeftData(eb.before, t)
+	if !isLatest {
+		return
+	}
+	e := (&taskEvent{task: t, details: eb.detailsOf(t), node: nodeName(eb.nodeAt(t.Node))}).toEntry()
+	former := cmp.Or(nodeName(eb.nodeAt(data.Node)), data.Node.Short())
+	eb.add(e, dataLeft, "earlier data of volume "+data.Volume+" is on "+former, e.Event.GetAttributes())
 }
 
 // addTaskEvent adds an event with the given action.

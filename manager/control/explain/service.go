@@ -52,6 +52,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.refusingNodes(svc, tasks)
 	e.tasks(tasks)
 	e.ownVolumes(svc, tasks)
+	e.leftData(tasks)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
 }

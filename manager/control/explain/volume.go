@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
@@ -30,6 +31,24 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 			evidence = append(evidence, "to use the pinned volume, scale the service to 0 and up again; its own data stays on its node")
 		}
 		e.add(rankNoted, text, command, evidence...)
+	}
+}
+
+// leftData adds the local volumes that the slots of tasks have left on other nodes.
+func (e *explainer) leftData(tasks []*store.Task) {
+	var all []reconcile.LocalData
+	users := make(map[reconcile.LocalData][]*store.Task)
+	for _, t := range tasks {
+		if data, _ := reconcile.LeftData(e.snap, t); !data.Node.IsZero() {
+			if users[data] = append(users[data], t); len(users[data]) == 1 {
+				all = append(all, data)
+			}
+		}
+	}
+	for _, data := range all {
+		text := fmt.Sprintf("%s: earlier data of volume %s is on %s", display.TaskNames(e.snap, users[data]), data.Volume, e.nodeName(data.Node))
+		e.add(rankNoted, text, "ctl volume ls --size", append(e.places(users[data]),
+			"each node has its own data in a volume without a pin; with volume-opt=pin=true, a task waits for its node")...)
 	}
 }
 
