@@ -3,12 +3,16 @@ package containerd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/docker/go-units"
 
+	"github.com/skep-project/skep/agent/exec"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -51,6 +55,11 @@ func (r *Runtime) freeDiskSpace(ctx context.Context, usage func(context.Context)
 	if err != nil {
 		return err
 	}
+	needed, err := r.lastImages(ctx)
+	if err != nil {
+		return err
+	}
+	found = slices.DeleteFunc(found, func(img *localv1.Image) bool { return slices.Contains(needed, img.GetName()) })
 	for _, img := range removalOrder(found) {
 		enough := r.cfg.ImageCleanupAbove - cleanupMargin
 		if img.GetUse() == localv1.ImageUse_IMAGE_USE_ENDED {
@@ -72,6 +81,24 @@ func (r *Runtime) freeDiskSpace(ctx context.Context, usage func(context.Context)
 		}
 	}
 	return nil
+}
+
+// lastImages returns, for each service, the image of the newest container that was started. A task that waits for this node needs
+// it, but the node does not know such tasks. The managers end the protection when they delete the ended tasks.
+func (r *Runtime) lastImages(ctx context.Context) ([]string, error) {
+	started, err := r.client.ContainerService().List(r.withNamespace(ctx), fmt.Sprintf("labels.%q", labelStarted))
+	if err != nil {
+		return nil, r.wrapError("list images: containers", err)
+	}
+	type owner struct{ node, service string }
+	images, newest := make(map[owner]string), make(map[owner]uint64)
+	for _, c := range started {
+		o := owner{c.Labels[exec.LabelNode], c.Labels[exec.LabelService]}
+		if index, err := strconv.ParseUint(c.Labels[exec.LabelIndex], 10, 64); err == nil && index >= newest[o] {
+			images[o], newest[o] = c.Image, index
+		}
+	}
+	return slices.Collect(maps.Values(images)), nil
 }
 
 // removalOrder returns the images that may be removed automatically: first those that no

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
+	"github.com/skep-project/skep/internal/id"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -33,12 +34,13 @@ func (th *testHost) images() []string {
 }
 
 // pushImages creates a registry with five images. No task uses "idle" and "older", a task of
-// "ended" has ended, a task of "runs" runs, and "theirs" was not pulled for a task.
+// "ended" has ended, a task of "runs" runs, and "theirs" was not pulled for a task. All tasks belong to one service.
 func (th *testHost) pushImages() {
 	th.t.Helper()
 	server := containerdtest.NewRegistry(th.t, nil)
 	containerdtest.Alias(th.t, th.HostsDir, "library.test", server.URL)
-	for _, app := range []string{"older", "idle", "ended", "runs"} {
+	service := id.New()
+	for i, app := range []string{"older", "idle", "ended", "runs"} {
 		containerdtest.Push(th.t, server, app+":1", containerdtest.Busybox(th.t, func(c *v1.Config) {
 			c.Env = append(c.Env, "APP="+app)
 			c.Entrypoint, c.Cmd = []string{"sh", "-c"}, []string{"true"}
@@ -46,7 +48,11 @@ func (th *testHost) pushImages() {
 				c.Cmd = []string{"trap 'exit 0' TERM; while :; do sleep 0.05; done"}
 			}
 		}))
-		_, c := th.start(imageTemplate("library.test/" + app + ":1"))
+		spec := th.spec(imageTemplate("library.test/" + app + ":1"))
+		spec.Service, spec.CreatedIndex = service, uint64(7+i)
+		c := th.runtime.Task(spec)
+		th.must(c.Prepare(th.ctx))
+		th.must(c.Start(th.ctx))
 		if app == "runs" {
 			continue
 		}
@@ -149,6 +155,21 @@ func TestLeastRecentlyUsedImagesAreRemovedFirst(t *testing.T) {
 		if left := th.images(); err != nil || !slices.Equal(left, tt.left) {
 			t.Errorf("%s: %v, images %v left, want %v", tt.name, err, left, tt.left)
 		}
+	}
+}
+
+func TestCleanupKeepsTheImageThatAServiceHasRunLast(t *testing.T) {
+	th := newTestHost(t)
+	th.pushImages()
+	last, c := th.start(imageTemplate("library.test/older:1"))
+	_, err := c.Wait(th.ctx)
+	th.must(err)
+	prepared := th.spec(imageTemplate("library.test/idle:1"))
+	prepared.Service, prepared.CreatedIndex = last.Service, last.CreatedIndex+1
+	th.must(th.runtime.Task(prepared).Prepare(th.ctx))
+	th.must(th.runtime.FreeDiskSpace(th.ctx, func(context.Context) (free, total uint64, err error) { return 0, 100, nil }))
+	if got, want := th.images(), []string{"idle:1", "older:1", "runs:1", "theirs:1"}; !slices.Equal(got, want) {
+		t.Errorf("images %v left, want %v", got, want)
 	}
 }
 
