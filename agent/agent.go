@@ -191,7 +191,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return wrapError("session", c.Run(ctx)) })
 	g.Go(func() error { return a.streams.Run(ctx) })
 	g.Go(func() error { a.describe(ctx, c); return nil })
-	g.Go(func() error { a.watchRuntime(ctx); return nil })
+	g.Go(func() error { a.watchRuntime(ctx, w); return nil })
 	return g.Wait()
 }
 
@@ -229,7 +229,8 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 		Cluster: a.cfg.Cluster, Node: a.cfg.Node, Hostname: a.cfg.Description.GetHostname(),
 		Runtime: a.cfg.Runtime, EndGuard: endGuard, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
 		Report:    func(task id.ID, status *modelv1.TaskStatus) { c.Report(task, status) },
-		OnJournal: a.onJournal, OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnHistory: func() { wait.Notify(a.changed) },
+		OnJournal: a.onJournal, OnUnresponsive: a.onUnresponsive,
+		OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnHistory: func() { wait.Notify(a.changed) },
 	})
 	if err != nil {
 		return nil, nil, err

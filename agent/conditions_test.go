@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	journalUnwritable  = modelv1.NodeConditionType_NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE
-	runtimeUnavailable = modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
-	diskPressure       = modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+	journalUnwritable = modelv1.NodeConditionType_NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE
+	diskPressure      = modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
 )
 
 // withDisk is a runtime with a disk of total bytes, of which free bytes are free.

@@ -45,6 +45,11 @@ groups:
         for: 1m
         annotations:
           summary: "Nodes are down: {{ $value }}."
+      - alert: SkepNodeSick
+        expr: max by (node, cause) (skep_cluster_node_sick) == 1
+        for: 1m
+        annotations:
+          summary: "A {{ $labels.cause }} of the node {{ $labels.node }} does not answer. Repair it as ctl explain shows, or switch the host off."
       - alert: SkepTasksPending
         expr: max(skep_cluster_tasks{state="pending"}) > 0
         for: 5m

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -37,6 +38,8 @@ func (r *Runtime) Task(s exec.Spec) exec.Controller { return &controller{Runtime
 type controller struct {
 	*Runtime
 	spec exec.Spec
+	// seenLabels are those that containerd has returned last, for a stop without it.
+	seenLabels atomic.Pointer[map[string]string]
 }
 
 // ContainerID returns the task's id. The container's snapshot, cgroup and directory have
@@ -53,6 +56,7 @@ func (c *controller) load(ctx context.Context) (client.Container, map[string]str
 	if err != nil {
 		return nil, nil, c.wrapError("container "+c.ContainerID(), err)
 	}
+	c.seenLabels.Store(&labels)
 	return found, labels, nil
 }
 

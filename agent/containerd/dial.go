@@ -125,6 +125,8 @@ func withCallTimeout(ctx context.Context, method string, req, reply any, cc *grp
 	return err
 }
 
+var errSilentShim = grpcstatus.Error(codes.Unavailable, "the shim of the container does not answer")
+
 // withSilentShims makes the question for the state of a process fail as unavailable if its shim has not answered containerd within
 // 2 s. containerd 2 reports that as a timeout, which looks like the caller's. containerd 1 reports an unknown status and the pid 0.
 func withSilentShims(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -134,7 +136,7 @@ func withSilentShims(ctx context.Context, method string, req, reply any, cc *grp
 		return err
 	}
 	if grpcstatus.Code(err) == codes.DeadlineExceeded || err == nil && state.GetProcess().GetStatus() == taskapi.Status_UNKNOWN {
-		return grpcstatus.Error(codes.Unavailable, "the shim of the container does not answer")
+		return errSilentShim
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -86,10 +87,10 @@ func (r *Runtime) listContainers(ctx context.Context) ([]exec.Container, error) 
 		}
 		listed.CreatedAt = record.CreatedAt
 		listed.AwaitsHealth = record.Extensions[healthExtension] != nil && !healthOf(record.Labels).Healthy
-		if p := processes[c.ID()]; p != nil {
+		if p := processes[c.ID()]; p.GetStatus() != taskapi.Status_UNKNOWN {
 			r.addStatus(&listed, p)
 		} else if listed.Started && listed.Exit == nil {
-			// The container may have started or ended between the two calls.
+			// The container may have started or ended between the two calls, or its shim is silent.
 			if err := r.recheckExit(ctx, c, &listed); err != nil {
 				return nil, r.wrapError("list containers: "+c.ID(), err)
 			}
@@ -130,6 +131,10 @@ func (r *Runtime) recheckExit(ctx context.Context, c client.Container, listed *e
 	resp, err := r.client.TaskService().Get(ctx, &tasksapi.GetRequest{ContainerID: c.ID()})
 	if err == nil {
 		r.addStatus(listed, resp.GetProcess())
+		return nil
+	}
+	if errors.Is(err, errSilentShim) {
+		listed.Silent, listed.Running = true, true
 		return nil
 	}
 	if err := ignoreNotFound(errgrpc.ToNative(err)); err != nil {

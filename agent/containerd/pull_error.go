@@ -58,6 +58,8 @@ type awayError struct{ error }
 
 func (e awayError) Unwrap() error { return e.error }
 
+func (awayError) Is(target error) bool { return target == exec.ErrRegistryUnreachable }
+
 // registryAway returns a rejection that is an awayError, with the same message.
 func registryAway(err error) error { return taskstate.Reject(awayError{err}) }
 

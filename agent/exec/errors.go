@@ -20,6 +20,9 @@ var (
 	// gets a successor under every restart policy.
 	ErrOrphaned = errors.New("task: its container did not exist any more when the swarm was restored")
 
+	// ErrRegistryUnreachable matches a rejection whose registry has said nothing about the image.
+	ErrRegistryUnreachable = errors.New("the registry does not answer")
+
 	// ErrUnavailable means that the runtime does not answer. The task's runner retries
 	// without limit, because the containers may still run.
 	ErrUnavailable = fmt.Errorf("the container runtime does not answer: %w", errdefs.ErrUnavailable)

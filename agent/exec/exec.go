@@ -44,6 +44,8 @@ type Runtime interface {
 	// as not started and with index 0, so that Remove can delete them. A runtime may still finish
 	// such a container later.
 	List(ctx context.Context) ([]Container, error)
+	// ProbeWrite returns when the runtime has written to its disk, or has failed to.
+	ProbeWrite(ctx context.Context) error
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
 	// Wait, Exec, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
@@ -85,6 +87,11 @@ type Controller interface {
 	// first, the container may still run, and the caller may call Shutdown again. It also
 	// unmounts the volumes of a container that never ran, see [Volumes].
 	Shutdown(ctx context.Context) error
+	// HasProcesses reports whether a process of the container may exist. It waits for no disk and no runtime.
+	HasProcesses() bool
+	// ForceStop ends the processes of the container without the runtime, by its stop signal and grace period. It returns when
+	// none is left. The exit can be lost. The caller must still call Shutdown.
+	ForceStop(ctx context.Context) error
 	// Remove deletes the container and all its resources, and kills it if it runs. It
 	// returns nil if there is no container.
 	Remove(ctx context.Context) error
@@ -107,6 +114,8 @@ type Container struct {
 	Started bool
 	// Running is true while the container's process runs.
 	Running bool
+	// Silent is true if the runtime answers, but not for this container. It then counts as running.
+	Silent bool
 	// AwaitsHealth is true if the container has a health check that has never succeeded.
 	AwaitsHealth bool
 	// Exit is the container's exit; nil if it has not ended or its exit is unknown.

@@ -44,6 +44,8 @@ type Spec struct {
 	// Team returns the team of the task as in its newest assignment, or nil. The result is shared and must not be changed.
 	// Team is nil if the assignment is unknown.
 	Team func() *modelv1.TeamSpec
+	// MinStopGrace returns the grace period that the newest assignment of the task asks for, or 0. It may be nil.
+	MinStopGrace func() time.Duration
 	// ReadFile returns the data of a secret or config in the template, by id. It waits until a
 	// manager has sent the data. Only the start of a container may call it, and the data must
 	// not reach a disk. It is nil if the template is unknown.
@@ -66,10 +68,14 @@ func (s Spec) Name() string { return s.Placeholders().Name() }
 
 // StopGrace returns the time between the stop signal and the kill.
 func (s Spec) StopGrace() time.Duration {
-	if grace := s.Template.GetContainer().GetStopGracePeriod(); grace > 0 {
-		return time.Duration(grace)
+	grace := time.Duration(s.Template.GetContainer().GetStopGracePeriod())
+	if grace <= 0 {
+		grace = DefaultStopGrace
 	}
-	return DefaultStopGrace
+	if s.MinStopGrace != nil {
+		grace = max(grace, s.MinStopGrace())
+	}
+	return grace
 }
 
 // Labels returns the labels by which the agent finds the task's container.

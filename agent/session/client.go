@@ -98,7 +98,7 @@ type Client struct {
 	main               *managerStream // the current stream; nil without a connection
 	description        *modelv1.NodeDescription
 	descriptionVersion uint64 // number of the newest description
-	conditions         []*modelv1.NodeCondition
+	conditions         *dispatchv1.NodeConditions
 	conditionsVersion  uint64       // number of the newest conditions
 	renewals           uint64       // number of certificate renewals
 	disconnected       Disconnected // the time without main
@@ -153,12 +153,12 @@ func (c *Client) Describe(d *modelv1.NodeDescription) {
 	}
 }
 
-// SetConditions sends the whole list of the node's conditions: now, and with each new
+// SetConditions sends the whole list of the node's conditions and unresponsive tasks: now, and with each new
 // session. It never blocks. The caller must not change the list afterwards.
-func (c *Client) SetConditions(list []*modelv1.NodeCondition) {
+func (c *Client) SetConditions(list []*modelv1.NodeCondition, tasks ...*modelv1.UnresponsiveTask) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conditions = list
+	c.conditions = &dispatchv1.NodeConditions{Conditions: list, UnresponsiveTasks: tasks}
 	c.conditionsVersion++
 	if c.main != nil {
 		notify(c.main.wake)
@@ -166,7 +166,7 @@ func (c *Client) SetConditions(list []*modelv1.NodeCondition) {
 }
 
 // newestConditions returns the node's conditions and the number of their last change.
-func (c *Client) newestConditions() ([]*modelv1.NodeCondition, uint64) {
+func (c *Client) newestConditions() (*dispatchv1.NodeConditions, uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.conditions, c.conditionsVersion

@@ -95,8 +95,8 @@ func (w *writer) write(m *dispatchv1.SessionRequest) error {
 		m.Description, w.descriptionVersion = d, n
 	}
 	if list, n := w.session.client.newestConditions(); n != w.conditionsVersion {
-		if len(list) > 0 || w.conditionsVersion > 0 { // a new session starts without conditions
-			m.Conditions = &dispatchv1.NodeConditions{Conditions: list}
+		if len(list.GetConditions())+len(list.GetUnresponsiveTasks()) > 0 || w.conditionsVersion > 0 { // a new session starts without conditions
+			m.Conditions = list
 		}
 		w.conditionsVersion = n
 	}

@@ -115,6 +115,8 @@ type Transition struct {
 	State State
 	// Error is the reason why the task failed or was rejected, or a fault that a complete task has outlived.
 	Error string
+	// RegistryUnreachable is true if that is the reason of a rejection.
+	RegistryUnreachable bool
 	// Exit is the container's exit, if it has ended.
 	Exit *exec.Exit
 }
@@ -151,7 +153,7 @@ func attemptTransition(err error, failures int, good, bad State) Transition {
 	case err == nil:
 		return Transition{State: good}
 	case errors.Is(err, taskstate.ErrRejected):
-		return Transition{State: taskstate.Rejected, Error: err.Error()}
+		return Transition{State: taskstate.Rejected, Error: err.Error(), RegistryUnreachable: errors.Is(err, exec.ErrRegistryUnreachable)}
 	case errors.Is(err, exec.ErrOrphaned):
 		return Transition{State: taskstate.Orphaned, Error: err.Error()}
 	case errors.Is(err, exec.ErrGone):

@@ -56,6 +56,7 @@ type Runner struct {
 	held      bool // see Hold
 	// created is true if this runner has seen that the container exists. A task can be READY without one.
 	created bool
+	started bool // Start has succeeded for this runner
 	status  *modelv1.TaskStatus
 	action  Action             // the current action
 	retry   string             // see Retry
@@ -155,6 +156,24 @@ func (r *Runner) IsWaiting() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.cancel != nil && r.action == Wait
+}
+
+// Progress is how far a runner has come.
+type Progress struct {
+	// Launching is true from the first attempt to start the program until one has succeeded. The program may run, now or later.
+	Launching bool
+	// Launched is true after that. A program never starts again.
+	Launched bool
+	// Stopping is true while the runner stops the container. It then begins no start.
+	Stopping bool
+}
+
+// Progress returns how far the runner has come.
+func (r *Runner) Progress() Progress {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	launched := r.started || r.status.GetState() == taskstate.Running
+	return Progress{Launching: !launched && (r.action == Start || r.status.GetState() == taskstate.Starting), Launched: launched, Stopping: r.plan() == Stop}
 }
 
 // Retry returns the action that the runner tries again, with its last error. It is empty if the current action has not failed.
@@ -299,6 +318,9 @@ func (r *Runner) execute(ctx context.Context, action Action) Outcome {
 			return Outcome{Err: err}
 		}
 		r.setRetry(action, nil)
+		r.mu.Lock()
+		r.started = true
+		r.mu.Unlock()
 		return r.awaitHealthy(ctx)
 	case Wait:
 		return r.await(ctx, health.AwaitUnhealthy)

@@ -15,7 +15,7 @@ import (
 // statusOf returns the status of a task that reaches tr.State at now, by the agent's
 // clock.
 func statusOf(tr Transition, now time.Time) *modelv1.TaskStatus {
-	s := &modelv1.TaskStatus{State: tr.State, AgentAt: now.UnixNano(), Error: sanitizeError(tr.Error)}
+	s := &modelv1.TaskStatus{State: tr.State, AgentAt: now.UnixNano(), Error: sanitizeError(tr.Error), RegistryUnreachable: tr.RegistryUnreachable}
 	if tr.Exit != nil {
 		s.ExitCode = proto.Int32(tr.Exit.Code)
 		if !tr.Exit.At.IsZero() {

@@ -81,6 +81,7 @@ type change struct {
 	// that the manager dropped.
 	files        map[id.ID]sealed.Secret
 	droppedFiles []id.ID
+	batch        *batch // has the writes; nil without any
 }
 
 // Apply makes a message durable and applies it. a.Networks must be the complete network state,
@@ -88,7 +89,7 @@ type change struct {
 // an increment that a newer message has replaced. If it returns an error, the session should
 // leave the manager.
 //
-// While the journal cannot be written, Apply applies only the orders to stop and remove
+// While the journal is slow or cannot be written, Apply applies only the orders to stop and remove
 // tasks. sync starts the new tasks after the journal is writable again, and only then
 // does Applied return the message's index.
 func (w *Worker) Apply(ctx context.Context, a *dispatchv1.Assignments, lease time.Duration) error {
@@ -124,7 +125,8 @@ func (w *Worker) Apply(ctx context.Context, a *dispatchv1.Assignments, lease tim
 		w.applyNetworks(nodeNetworks{state: a.GetNetworks(), history: c.history, index: c.index})
 	}
 	if len(writes) > 0 {
-		w.commit(w.journal.queue(writes...))
+		c.batch = w.journal.queue(writes...)
+		w.commit(c.batch)
 	}
 	w.applyChange(ctx, c)
 	return nil
@@ -294,11 +296,12 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 	isNew := w.history != c.history
 	w.history, w.index = c.history, c.index
 	if c.historyChanged {
-		w.hold, w.applied, w.leftovers = c.hold, 0, true
+		w.hold, w.applied, w.unwritten, w.leftovers = c.hold, 0, nil, true
 	}
-	if w.journal.Failure() == nil {
-		w.applied = w.index
+	if c.batch.pending() {
+		w.unwritten = append(slices.DeleteFunc(w.unwritten, func(u unwritten) bool { return u.batch == c.batch }), unwritten{c.batch, c.index})
 	}
+	w.updateApplied()
 	for k, t := range c.templates {
 		w.templates[k] = t
 	}
@@ -306,9 +309,9 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 		delete(w.templates, k)
 	}
 	for t, p := range c.put {
-		p.createdAt = time.Now()
+		p.createdAt, p.batch = time.Now(), c.batch
 		if was := w.tasks[t]; was != nil {
-			p.status, p.acked, p.createdAt = was.status, was.acked, was.createdAt
+			p.status, p.acked, p.createdAt, p.batch = was.status, was.acked, was.createdAt, was.batch
 		}
 		w.tasks[t] = p
 	}

@@ -155,7 +155,7 @@ func (f *fixture) halt() {
 func (f *fixture) crash() {
 	f.t.Helper()
 	f.Worker.journal.mu.Lock()
-	f.Worker.journal.open = &batch{} // the queue is lost
+	f.Worker.journal.open = newBatch() // the queue is lost
 	f.Worker.journal.mu.Unlock()
 	f.halt()
 }

@@ -4,34 +4,54 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-project/skep/agent/exec"
 )
 
-// StopWithHost stops all containers because the host shuts down: all at once, each with
+// StopWithHost stops all containers because the host shuts down: those of global services last, each with
 // its own signal and grace period. It returns when they have ended and their states are
 // journaled and reported, or with an error when ctx ends. The worker starts no task after
 // this call.
 func (w *Worker) StopWithHost(ctx context.Context) error {
 	w.mu.Lock()
 	w.hostStops = true
-	var ends []<-chan struct{}
+	var replicated, global []*running
 	for _, r := range w.runners {
-		r.runner.StopWithHost()
-		ends = append(ends, r.done)
+		if r.spec.Slot == 0 && r.runner.Progress().Launched {
+			global = append(global, r)
+		} else {
+			replicated = append(replicated, r)
+		}
 	}
 	w.mu.Unlock()
-	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", len(ends)))
-	for _, done := range ends {
+	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", len(replicated)+len(global)))
+	first, cancel := context.WithTimeout(ctx, globalDelayLimit)
+	defer cancel()
+	_ = stopRunners(first, replicated) // the next call waits for the rest
+	if err := stopRunners(ctx, append(global, replicated...)); err != nil {
+		return err
+	}
+	return w.stopOthers(ctx)
+}
+
+// globalDelayLimit limits how long the tasks of global services outlast the others. The shutdown has a time limit too.
+const globalDelayLimit = 2 * time.Minute
+
+func stopRunners(ctx context.Context, all []*running) error {
+	for _, r := range all {
+		r.runner.StopWithHost()
+	}
+	for _, r := range all {
 		select {
-		case <-done:
+		case <-r.done:
 		case <-ctx.Done():
 			return fmt.Errorf("stop tasks: %w", ctx.Err())
 		}
 	}
-	return w.stopOthers(ctx)
+	return nil
 }
 
 // stopOthers stops the containers without a runner, such as those of a task that is not

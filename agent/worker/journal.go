@@ -58,6 +58,8 @@ type Journal struct {
 
 	mu      sync.Mutex // guards the fields below; held for memory only
 	open    *batch     // the writes of the next commit
+	writing *batch     // of the last commit that has begun
+	late    *batch     // the last one for which a caller has stopped waiting
 	failure error      // of the last commit that had writes
 	// onFailureChange is called with the new value when failure changes. It must not commit. It
 	// is set before the first commit and may be nil.
@@ -67,14 +69,32 @@ type Journal struct {
 	// commit included their writes.
 	commitLock chan struct{}
 
+	committing sync.WaitGroup // see commitSoon
+
 	commitTimes meter.DurationHistogram // of commits that had writes
 }
 
 // batch holds the writes of one commit.
 type batch struct {
 	writes []write
-	done   bool // its commit has ended, with err; guarded by commitLock
+	ended  chan struct{} // closed when its commit has ended, with err
 	err    error
+	begin  sync.Once // of the goroutine that commits it, see commitSoon
+}
+
+func newBatch() *batch { return &batch{ended: make(chan struct{})} }
+
+// pending reports whether the commit of b has not ended. It is false for nil.
+func (b *batch) pending() bool {
+	if b == nil {
+		return false
+	}
+	select {
+	case <-b.ended:
+		return false
+	default:
+		return true
+	}
 }
 
 // write is one row; a nil value deletes it.
@@ -97,7 +117,7 @@ func OpenJournal(dir *os.Root, kek sealed.Secret, cluster, node id.ID) (*Journal
 		}
 		return nil, fmt.Errorf("open journal %s in %s: %w", JournalName, dir.Name(), errors.Join(err, own.Close()))
 	}
-	j := &Journal{dir: own, db: db, kek: kek, cluster: cluster, node: node, syncDir: durable.SyncDir, open: &batch{}, commitLock: make(chan struct{}, 1)}
+	j := &Journal{dir: own, db: db, kek: kek, cluster: cluster, node: node, syncDir: durable.SyncDir, open: newBatch(), commitLock: make(chan struct{}, 1)}
 	if err := j.initialize(); err != nil {
 		return nil, fmt.Errorf("open journal %s in %s: %w", JournalName, dir.Name(), errors.Join(err, db.Close(), own.Close()))
 	}
@@ -147,6 +167,7 @@ func (j *Journal) checkHead(facts *bolt.Bucket) error {
 
 // Close commits what is queued and closes the file.
 func (j *Journal) Close() error {
+	j.committing.Wait()
 	return errors.Join(j.Flush(), j.db.Close(), j.dir.Close())
 }
 
@@ -178,13 +199,13 @@ func (j *Journal) commit(b *batch) error {
 	}
 	j.commitLock <- struct{}{}
 	defer func() { <-j.commitLock }()
-	if b.done {
+	if !b.pending() {
 		return b.err
 	}
 	j.mu.Lock()
-	j.open = &batch{}
+	j.open, j.writing = newBatch(), b
 	j.mu.Unlock()
-	b.done = true
+	defer close(b.ended)
 	if len(b.writes) > 0 {
 		begin := time.Now()
 		b.err = j.db.Update(func(tx *bolt.Tx) error { return j.putAll(tx, b.writes) })
@@ -193,6 +214,7 @@ func (j *Journal) commit(b *batch) error {
 			b.err = fmt.Errorf("write the agent's journal: %w", b.err)
 		}
 		j.recordResult(b)
+		b.writes = nil // tasks keep the batch
 	}
 	return b.err
 }

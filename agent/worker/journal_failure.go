@@ -5,11 +5,40 @@ import (
 	"log/slog"
 )
 
-// commit makes a batch durable. If that fails, the journal includes the batch in its next
+// commit makes a batch durable, unless the disk fails or is slow. After a failure, the journal includes the batch in its next
 // commit, and journalChanged logs the reason.
 func (w *Worker) commit(b *batch) {
-	if err := w.journal.commit(b); err != nil {
-		w.cfg.Log.LogAttrs(context.Background(), slog.LevelDebug, "writing the agent's journal failed, will retry with the next commit", slog.Any("err", err))
+	w.journal.commitSoon(b, w.committed)
+	w.journal.await(b)
+}
+
+// unwritten is a message that the worker has applied before the end of its commit.
+type unwritten struct {
+	batch *batch
+	index uint64
+}
+
+// committed lets the tasks of a late commit start.
+func (w *Worker) committed() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.unwritten) > 0 {
+		w.updateApplied()
+		notify(w.wake)
+	}
+}
+
+// updateApplied sets the result of Applied. The caller holds w.mu.
+func (w *Worker) updateApplied() {
+	written := w.applied
+	for len(w.unwritten) > 0 && !w.unwritten[0].batch.pending() {
+		written, w.unwritten = w.unwritten[0].index, w.unwritten[1:]
+	}
+	if len(w.unwritten) == 0 {
+		written = w.index
+	}
+	if w.journal.Failure() == nil {
+		w.applied = written
 	}
 }
 
@@ -22,7 +51,7 @@ func (w *Worker) journalChanged(err error) {
 	} else {
 		w.cfg.Log.LogAttrs(context.Background(), slog.LevelInfo, "the agent can write its journal again")
 		w.mu.Lock()
-		w.applied = w.index
+		w.updateApplied()
 		w.mu.Unlock()
 	}
 	if w.cfg.OnJournal != nil {

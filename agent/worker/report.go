@@ -28,13 +28,13 @@ func (w *Worker) report(ctx context.Context, t id.ID, status *modelv1.TaskStatus
 }
 
 // recordState merges a new state into the known status of a task and returns the result; false
-// if the task is not assigned any more. A final state is durable when note returns. If
-// the disk refuses the write, the state still counts: the runtime stores the exit too,
+// if the task is not assigned any more, or has ended. A final state is durable when recordState returns. If
+// the disk is slow or refuses the write, the state still counts: the runtime stores the exit too,
 // and the cluster must not wait for a disk.
 func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskStatus) (*modelv1.TaskStatus, bool) {
 	w.mu.Lock()
 	a := w.tasks[t]
-	if a == nil {
+	if a == nil || taskstate.Terminal(a.status.GetState()) {
 		w.mu.Unlock()
 		return nil, false
 	}
@@ -46,10 +46,7 @@ func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskS
 	b := w.queueState(ctx, t, a)
 	w.mu.Unlock()
 	if taskstate.Terminal(status.GetState()) {
-		if err := w.journal.commit(b); err != nil {
-			w.cfg.Log.LogAttrs(ctx, slog.LevelError, "journaling a task's final state failed, reporting it anyway",
-				slog.String("task", t.String()), slog.Any("err", err))
-		}
+		w.commit(b)
 	}
 	return status, true
 }

@@ -26,6 +26,8 @@ const (
 	// journalRetry is the pause between attempts to write a journal that cannot be
 	// written.
 	journalRetry = 5 * time.Second
+	// silentRelist replaces the relist period while a shim is silent, so that a slow one has many chances to answer.
+	silentRelist = 3 * time.Second
 	// maxCleanups limits the containers that are stopped or removed at once.
 	maxCleanups = 16
 )
@@ -48,7 +50,7 @@ func (w *Worker) sweepLoop(ctx context.Context) {
 			}
 			again, pause = min(w.cfg.Relist, pause), min(maxSweepRetry, 2*pause)
 		}
-		if err := w.journal.Flush(); err != nil { // journalChanged logs it
+		if w.commit(w.journal.queue()); w.journal.Failure() != nil { // journalChanged logs it
 			again = min(again, journalRetry)
 		}
 		if !sleep(ctx, least) {
@@ -109,6 +111,12 @@ func (w *Worker) planSweep(found []exec.Container, now time.Time) (plan sweepPla
 	for _, c := range found {
 		listed[c.Task] = true
 		a, r := w.tasks[c.Task], w.runners[c.Task]
+		if r != nil {
+			r.clocks.shim.set(c.Silent)
+		}
+		if c.Silent {
+			again = min(again, silentRelist)
+		}
 		switch {
 		case w.removing[c.Task]:
 			leftovers = leftovers || a == nil && c.Running

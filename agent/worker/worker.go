@@ -14,7 +14,8 @@
 //   - It removes a container only if the container is labelled with this cluster and
 //     node, and a complete set that is not older than the container's task does not
 //     contain the task. After a change of history it removes no container for one lease.
-//   - It journals an exit before it reports the exit.
+//   - It journals an exit before it reports the exit, unless the disk fails or is slow.
+//   - No method waits for the disk longer than commitPatience.
 //   - It reports the end of a task of an exclusive service only when no process of its container is left.
 //   - When Run ends, the containers stay as they are.
 package worker
@@ -54,6 +55,8 @@ type Config struct {
 	// OnJournal receives the reason why the journal cannot be written, and nil when it
 	// can be written again. It must not block. May be nil.
 	OnJournal func(err error)
+	// OnUnresponsive receives each change of what the node cannot observe, start or stop. It must not block. May be nil.
+	OnUnresponsive func(diskHangs bool, tasks []*modelv1.UnresponsiveTask)
 	// OnNetworks receives the complete network state from the managers, and the index of the
 	// assignments that it belongs to: after each change, before the new tasks of the same
 	// message start. The receiver must not change the state. It must not block. May be nil.
@@ -92,10 +95,11 @@ type Worker struct {
 	mu        sync.Mutex // guards the fields below; held for memory only
 	history   id.ID
 	index     uint64
-	hold      time.Time // no container is removed before this time
-	applied   uint64    // see Applied
-	session   uint64    // the last session counter used
-	reserved  uint64    // session counters up to this one need no journal write
+	hold      time.Time   // no container is removed before this time
+	applied   uint64      // see Applied
+	unwritten []unwritten // oldest first
+	session   uint64      // the last session counter used
+	reserved  uint64      // session counters up to this one need no journal write
 	managers  *cav1.ManagerList
 	networks  nodeNetworks
 	files     files
@@ -106,10 +110,12 @@ type Worker struct {
 	// leftovers is true if a container without an assigned task may be running. It can write to a pinned volume
 	// or listen on a port of the host. After a restore, the managers do not know such a container, so no task
 	// that needs one of these starts.
-	leftovers bool
-	hostStops bool // see StopWithHost
-	held      bool // see HoldTasks
-	events    eventLog
+	leftovers    bool
+	hostStops    bool // see StopWithHost
+	held         bool // see HoldTasks
+	events       eventLog
+	runtimeFault cause // see SetRuntimeFault
+	runtimeClock clock
 }
 
 // assigned is one task of the set.
@@ -120,6 +126,7 @@ type assigned struct {
 	acked      bool
 	// createdAt is the time of the assignment, or that of the container's creation if the worker has adopted it.
 	createdAt time.Time
+	batch     *batch // has the first assignment; nil if the journal had it
 }
 
 // unknown reports whether this node has neither a template nor a container for the task.
@@ -137,10 +144,14 @@ func (a *assigned) isExclusive() bool {
 
 // running is a task's runner while its goroutine runs.
 type running struct {
-	runner *task.Runner
-	stop   context.CancelFunc
-	done   chan struct{} // closed when the goroutine ends
-	late   bool          // the goroutine began while HoldTasks was in effect
+	runner     *task.Runner
+	controller exec.Controller
+	spec       exec.Spec
+	clocks     taskClocks // guarded by Worker.mu
+	forceStop  func()     // only its first call has an effect
+	stop       context.CancelFunc
+	done       chan struct{} // closed when the goroutine ends
+	late       bool          // the goroutine began while HoldTasks was in effect
 }
 
 // New returns a worker with the state that its journal holds.
@@ -213,6 +224,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	defer all.Wait()
 	all.Go(func() { w.sweepLoop(ctx) })
 	all.Go(func() { w.journalNetworks(ctx) })
+	all.Go(func() { w.watchTasks(ctx) })
 	for {
 		w.sync(ctx, &all)
 		select {
@@ -268,7 +280,7 @@ func (w *Worker) sync(ctx context.Context, all *sync.WaitGroup) {
 	}
 	failed := w.journal.Failure() != nil
 	for t, a := range w.tasks {
-		hold := failed || w.leftovers && a.isExclusive()
+		hold := failed || a.batch.pending() || w.leftovers && a.isExclusive()
 		switch r := w.runners[t]; {
 		case r != nil:
 			r.runner.SetDesired(a.assignment.GetDesired())
@@ -294,11 +306,13 @@ func (w *Worker) HoldTasks(hold bool) {
 func (w *Worker) start(ctx context.Context, all *sync.WaitGroup, t id.ID, a *assigned, hold bool) {
 	spec := w.spec(t, a)
 	ctx, stop := context.WithCancel(ctx)
-	r := &running{late: w.held, stop: stop, done: make(chan struct{}), runner: task.NewRunner(task.Config{
-		Name: spec.Name(), Controller: continuing{w.cfg.Runtime.Task(spec), func() bool { return w.onlyContinues(t) }},
+	controller := continuing{w.cfg.Runtime.Task(spec), func() bool { return w.onlyContinues(t) }}
+	r := &running{controller: controller, spec: spec, late: w.held, stop: stop, done: make(chan struct{}), runner: task.NewRunner(task.Config{
+		Name: spec.Name(), Controller: controller,
 		Desired: a.assignment.GetDesired(), Status: a.status, Log: w.cfg.Log,
 		Report: func(ctx context.Context, s *modelv1.TaskStatus) { w.report(ctx, t, s) },
 	})}
+	r.forceStop = sync.OnceFunc(func() { all.Go(func() { w.forceStop(ctx, t, controller) }) })
 	r.runner.Hold(hold)
 	w.runners[t] = r
 	all.Go(func() {
@@ -330,19 +344,20 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		Slot: a.assignment.GetSlot(), Revision: a.assignment.GetRevision(), CreatedIndex: a.assignment.GetCreatedIndex(),
 		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(),
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
-		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.teamOf(t, a) },
+		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
+		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
 	}
 }
 
-// teamOf returns the team of a task, which can change while the task waits for its start. first applies if the task is
+// newestAssignment returns the assignment of a task, which can change while its runner works. first applies if the task is
 // not assigned any more.
-func (w *Worker) teamOf(t id.ID, first *assigned) *modelv1.TeamSpec {
+func (w *Worker) newestAssignment(t id.ID, first *assigned) *dispatchv1.Assignment {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if a := w.tasks[t]; a != nil {
-		return a.assignment.GetTeam()
+		return a.assignment
 	}
-	return first.assignment.GetTeam()
+	return first.assignment
 }
 
 // pinsOf returns the pinned volumes of a task.

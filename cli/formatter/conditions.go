@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/sickness"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -28,11 +29,15 @@ func Conditions(list []*modelv1.NodeCondition) (out []Condition) {
 }
 
 // NodeConditions returns the conditions of a node for the JSON output. They include
-// NetworkUnavailable, which keeps only tasks with networks off the node.
+// NetworkUnavailable, which keeps only tasks with networks off the node, and TasksUnresponsive, which keeps none off.
 func NodeConditions(n *modelv1.Node) []Condition {
 	all := Conditions(n.GetStatus().GetConditions())
 	if fault := n.GetDescription().GetNetworkFault(); fault != "" {
 		all = append(all, Condition{Type: "NetworkUnavailable", Message: fault})
+	}
+	if tasks := n.GetStatus().GetUnresponsiveTasks(); len(tasks) > 0 {
+		d := sickness.Describe(tasks[0].GetCause())
+		all = append(all, Condition{Type: "TasksUnresponsive", Message: "the node " + d.Text + "; " + d.Repair, Since: Time(tasks[0].GetSince())})
 	}
 	return all
 }
@@ -46,6 +51,9 @@ func NodeConditionNames(n *modelv1.Node) string {
 	}
 	if n.GetDescription().GetNetworkFault() != "" {
 		names = append(names, "network unavailable")
+	}
+	if cause := sickness.OfNode(n.GetStatus()); cause != 0 && len(n.GetStatus().GetUnresponsiveTasks()) > 0 {
+		names = append(names, "tasks unresponsive: "+sickness.Describe(cause).Name)
 	}
 	return strings.Join(names, ", ")
 }

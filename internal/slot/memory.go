@@ -34,6 +34,23 @@ func (r *Reader) MemoryFor(s *Slot, revision uint64) *modelv1.SlotMemory {
 	return m
 }
 
+// FallbackFor returns the last other revision whose program can have run in s, for a new task of the given revision. It is 0 if
+// the given revision can have run, because its program may have changed the data.
+func (s *Slot) FallbackFor(revision uint64) uint64 {
+	old, attempt := s.Incumbent, s.Attempt
+	switch {
+	case old == nil:
+		return 0
+	case attempt != nil && attempt.Revision != old.Revision && (!attempt.NeverStarted() || attempt.Memory.GetFallbackRevision() == 0):
+		return 0
+	case old.NeverStarted() && old.Memory.GetFallbackRevision() != revision:
+		return old.Memory.GetFallbackRevision()
+	case old.NeverStarted(), old.Revision == revision:
+		return 0
+	}
+	return old.Revision
+}
+
 // Recall returns a copy of the memory of t that includes t itself.
 func (r *Reader) Recall(t *Task) *modelv1.SlotMemory {
 	m := &modelv1.SlotMemory{Ends: t.Memory.GetEnds(), EndTimes: t.Memory.GetEndTimes(), ShortRuns: t.Memory.GetShortRuns(), Failures: t.failures()}
@@ -44,10 +61,13 @@ func (r *Reader) Recall(t *Task) *modelv1.SlotMemory {
 		return m
 	}
 	policy := r.Policy
-	m.Ends++
 	if policy.GetMaxDelay() > 0 {
 		m.ShortRuns++
 	}
+	if t.RegistryUnreachable {
+		return m
+	}
+	m.Ends++
 	times := slices.DeleteFunc(append(slices.Clone(m.EndTimes), t.ObservedAt), func(at int64) bool { return at <= t.ObservedAt-policy.GetWindow() })
 	if m.EndTimes = nil; policy.GetMaxAttempts() > 0 {
 		m.EndTimes = lastOf(times, int(min(policy.GetMaxAttempts(), maxEndTimes-1))+1)

@@ -38,6 +38,13 @@ type Task struct {
 	MayRun bool
 	// Withdrawn is true if the task must not start on its node, because the pin that it was placed for has ended.
 	Withdrawn bool
+	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.
+	RegistryUnreachable bool
+	// Unresponsive is true if the node cannot observe, start or stop the task, and Stuck if that has lasted too long.
+	// ProgramEnded is true if the node knows that no process of such a task is left.
+	Unresponsive, Stuck, ProgramEnded bool
+	// WritesData is true if a second task beside this one could damage data. It is set only on a node with a fault.
+	WritesData bool
 
 	// Read sets the following fields.
 
@@ -54,7 +61,7 @@ type Class uint8
 // The classes.
 const (
 	Dead     Class = iota // ended, or will never be placed
-	Lost                  // its node is Down or removed, or has a condition and did not start it
+	Lost                  // its node is Down or removed, or it is stuck there
 	Stopping              // desired state is past RUNNING, not ended yet
 	Evicted               // must shut down: its node drains or does not satisfy the constraints
 	Live                  // should run, and is on a usable node or not placed yet
@@ -76,7 +83,7 @@ func (t *Task) Live() bool { return t != nil && t.Class == Live }
 func (t *Task) Placed() bool { return t.Live() && !t.Node.IsZero() }
 
 // Runs reports whether t is live and was last seen running.
-func (t *Task) Runs() bool { return t.Live() && t.Observed == taskstate.Running }
+func (t *Task) Runs() bool { return t.Live() && t.Observed == taskstate.Running && !t.ProgramEnded }
 
 // Leaves reports whether t runs until it has a successor on another node.
 func (t *Task) Leaves() bool { return t.Live() && t.StopReason != "" }
@@ -89,6 +96,11 @@ func (t *Task) EndedByItself() bool {
 		return false
 	}
 	return t.Wanted() || t.ObservedAt <= t.DesiredAt
+}
+
+// NeverStarted reports whether the program of t has certainly not run: t was rejected, is held or has no node.
+func (t *Task) NeverStarted() bool {
+	return t.RanAt == 0 && (t.Observed == taskstate.Rejected || t.Held() || t.Node.IsZero())
 }
 
 // Until returns the time at which t ended or was shut down, or the largest one.

@@ -3,6 +3,7 @@ package control
 import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -59,16 +60,17 @@ func (v serviceViewer) leftOut(svc *modelv1.Service) uint64 {
 }
 
 // countLostTasks counts, for each service, the tasks whose last reported state is RUNNING, although
-// their node is down or has rebooted since.
+// their node is down, has rebooted since, or has seen the end of their program.
 func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 	var counts map[id.ID]int
 	for n := range snap.Nodes() {
 		down, reboot := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, display.LastReboot(snap, n)
-		if !down && reboot == 0 {
+		if !down && reboot == 0 && len(n.GetStatus().GetUnresponsiveTasks()) == 0 {
 			continue
 		}
 		for t := range snap.TasksByNode(idOf(n.GetId())) {
-			if t.HoldsReplica() && t.Observed == taskstate.Running && (down || display.EndedByReboot(t, reboot)) {
+			gone := down || display.EndedByReboot(t, reboot) || sickness.OfTask(n.GetStatus(), t.ID).GetProgramEnded()
+			if t.HoldsReplica() && t.Observed == taskstate.Running && gone {
 				if counts == nil {
 					counts = make(map[id.ID]int)
 				}

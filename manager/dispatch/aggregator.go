@@ -105,6 +105,9 @@ func (agg *aggregator) applySettings(snap *store.Snapshot) {
 	if snap.FeatureLevel() >= featurelevel.Second {
 		agg.leases.enableConditions(agg.now())
 	}
+	for node := range agg.leases.nodes { // the feature level can have risen
+		agg.leases.applyHealth(snap, node, agg.now())
+	}
 }
 
 func orDefault(nanos int64, d time.Duration) time.Duration {
@@ -345,7 +348,8 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 	agg.bySession[node] = c
 	ls := agg.leases.nodes[node]
 	if l.GetConditions() != nil {
-		agg.leases.report(ls, l.GetConditions().GetConditions(), now)
+		ls.health = l.GetConditions()
+		agg.leases.applyHealth(agg.cfg.Store.Snapshot(), node, now)
 	}
 	if !agg.leases.stalled(ls) {
 		c.addUnconfirmed(node, &dispatchv1.HeartbeatAck{

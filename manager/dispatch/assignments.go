@@ -97,6 +97,21 @@ func (w *assignedWork) diff(snap *store.Snapshot, changes []store.Change) *dispa
 	return a
 }
 
+// longerStopGrace returns the grace period of the target revision if t must stop and has a shorter one, or 0. An operator
+// raises the period because the program needs it, also for this stop.
+func longerStopGrace(snap *store.Snapshot, t *store.Task) int64 {
+	if t.Desired <= taskstate.Running {
+		return 0
+	}
+	graceOf := func(revision uint64) int64 {
+		return snap.Revision(t.Service, revision).GetTemplate().GetContainer().GetStopGracePeriod()
+	}
+	if next := graceOf(snap.Service(t.Service).GetTarget()); next > graceOf(t.Revision) {
+		return next
+	}
+	return 0
+}
+
 // put adds one task. It also adds the task's template if the agent does not have it with
 // the current registry credentials.
 func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *store.Task) {
@@ -108,6 +123,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 	a.Put = append(a.Put, &dispatchv1.Assignment{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: snap.OnlyContinues(t),
+		StopGrace: longerStopGrace(snap, t),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
 	// The template of an ended task may be deleted, but the node has what it needs.

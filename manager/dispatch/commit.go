@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -22,6 +23,11 @@ func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) 
 	}
 	b := agg.reportBatches[len(agg.reportBatches)-1]
 	for _, r := range req.GetReports() {
+		for _, task := range r.GetReports() {
+			if task.GetStatus().GetRegistryUnreachable() && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Fifth {
+				task.Status.RegistryUnreachable = false // older managers do not know the field
+			}
+		}
 		b.add(r)
 		b.urgent = b.urgent || preparesSuccessor(agg.cfg.Store.Snapshot(), r)
 	}

@@ -142,18 +142,18 @@ func (a *appliedIndex) heartbeat(applied, sent uint64) bool {
 // allConditions returns the conditions that the agent reported and those that this
 // manager adds.
 func (s *session) allConditions() *dispatchv1.NodeConditions {
-	all := slices.Clone(s.conditions)
+	all := slices.Clone(s.conditions.GetConditions())
 	if s.progress.behind {
 		all = append(all, &modelv1.NodeCondition{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND, Message: behindMessage})
 		sortConditions(all)
 	}
-	return &dispatchv1.NodeConditions{Conditions: all}
+	return &dispatchv1.NodeConditions{Conditions: all, UnresponsiveTasks: s.conditions.GetUnresponsiveTasks()}
 }
 
 // setConditions records the conditions that sess's agent reported.
 func (s *sessions) setConditions(sess *session, c *dispatchv1.NodeConditions) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess.conditions, sess.conditionsSent = c.GetConditions(), false
+	sess.conditions, sess.conditionsSent = c, false
 	s.markDirty(sess)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -94,6 +95,8 @@ type lease struct {
 	// openedSince is the tick at which a session was first opened since the last heartbeat, or
 	// never.
 	openedSince int
+	// health is the last message of the node about its faults; nil if this leader has got none.
+	health *dispatchv1.NodeConditions
 	// reported has the conditions that the node reports, changes those that differ from
 	// the status.
 	reported []*modelv1.NodeCondition
@@ -488,5 +491,6 @@ func cloneStatus(s *modelv1.NodeStatus) *modelv1.NodeStatus {
 		Shown:      s.GetShown(),
 		ClockAhead: s.GetClockAhead(), ClockBy: s.GetClockBy(), TwinBoot: s.GetTwinBoot(), TwinAddress: s.GetTwinAddress(),
 		Conditions: s.GetConditions(), WireguardSharedKey: s.GetWireguardSharedKey(), RestartLease: s.GetRestartLease(),
+		UnresponsiveTasks: s.GetUnresponsiveTasks(),
 	}
 }

@@ -70,7 +70,7 @@ func sanitize(req *dispatchv1.SessionRequest) error {
 // sanitizeConditions returns the known conditions, each once and ordered by type. It drops
 // ASSIGNMENTS_BEHIND, because only the manager sets that one.
 func sanitizeConditions(c *dispatchv1.NodeConditions) *dispatchv1.NodeConditions {
-	out := &dispatchv1.NodeConditions{}
+	out := &dispatchv1.NodeConditions{UnresponsiveTasks: sanitizeUnresponsive(c.GetUnresponsiveTasks())}
 	for _, one := range c.GetConditions() {
 		kind := one.GetType()
 		if modelv1.NodeConditionType_name[int32(kind)] == "" || kind == modelv1.NodeConditionType_NODE_CONDITION_TYPE_UNSPECIFIED ||
@@ -157,7 +157,7 @@ func firstKeys[V any](m map[string]V, n int) []string {
 func sanitizeStatus(s *modelv1.TaskStatus) *modelv1.TaskStatus {
 	return &modelv1.TaskStatus{
 		State: s.GetState(), At: s.GetAt(), AgentAt: s.GetAgentAt(), ExitCode: s.ExitCode,
-		Error: rpc.OneLine(s.GetError(), maxReason),
+		Error: rpc.OneLine(s.GetError(), maxReason), RegistryUnreachable: s.GetRegistryUnreachable(),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -45,7 +46,7 @@ type session struct {
 	leaving     bool // the agent waits for the acknowledgement of its announcement
 	stopping    bool // the host shuts down
 	// conditions has the conditions that the agent reported.
-	conditions     []*modelv1.NodeCondition
+	conditions     *dispatchv1.NodeConditions
 	conditionsSent bool // to the current leader
 	progress       appliedIndex
 	// applied is the index of the cluster state up to which the agent has applied everything that
@@ -185,7 +186,7 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	sess := &session{
 		node: caller.Node, boot: open.GetHello().GetBoot(), counter: open.GetSession(), address: caller.Address, certGeneration: caller.Identity.Generation,
 		heartbeat: first.GetHeartbeat(), heartbeatAt: time.Now(), description: first.GetDescription(), stopping: first.GetStopping(),
-		conditions: first.GetConditions().GetConditions(),
+		conditions: first.GetConditions(),
 		slots:      make(chan struct{}, maxPendingBatches), wake: make(chan struct{}, 1),
 	}
 	sess.clockAhead = aheadOf(first.GetClock(), sess.heartbeatAt)

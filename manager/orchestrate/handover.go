@@ -29,7 +29,7 @@ func (p *planner) planSlot(s *plannedSlot) {
 
 // beginHandover uses the turn of a slot without a successor.
 func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
-	old, role := s.Incumbent, p.rollout.Role
+	old, role := s.Incumbent, p.successorRole(s)
 	if t := s.Attempt; t != nil && t.Held() && t.Wanted() && t.Class != slot.Dead && !t.Node.IsZero() {
 		return // this plan shuts it down, and the next one can use its room
 	}
@@ -70,11 +70,11 @@ func (p *planner) mustWait(s *plannedSlot) bool {
 
 // prepared reports whether the incumbent can stop for the successor t.
 func (p *planner) prepared(t *Task) bool {
-	return p.serves(t) || t.Held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
+	return p.serves(t) || t.Held() && t.Observed == taskstate.Ready && p.observes(t)
 }
 
-// stopIncumbent evicts the live incumbent of s, unless that is one interruption too many. A task on a silent node may
-// still serve, and its successor cannot start before that node is back or down, so it stays.
+// stopIncumbent evicts the live incumbent of s, unless that is one interruption too many. A task that its node does not
+// observe may still serve, and its successor would wait for a stop that may never be confirmed, so it stays.
 func (p *planner) stopIncumbent(s *plannedSlot) {
 	old := s.Incumbent
 	if old.Runs() && !s.Successor.Runs() {
@@ -99,7 +99,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 	case !old.Live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
 	case !next.Placed(): // nothing is lost with it, so it must be exactly what the slot would get now
-		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.rollout.Role
+		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole(s)
 	case old.Live() && next.Held() && !p.mayRelease(s):
 		return false
 	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.Leaves() || p.prepared(next)): // of the update; no drain waits for it
@@ -118,7 +118,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 // can have addresses that it may not use.
 func (p *planner) mayRelease(s *plannedSlot) bool {
 	next := s.Successor
-	return p.rollout.Role == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
+	return p.successorRole(s) == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
 }
 
 // overtaken reports whether the successor of an exclusive slot is about to take over from a newer task. It must not, because
@@ -153,6 +153,10 @@ func (p *planner) create(s *plannedSlot, plan *SlotPlan, revision uint64, role m
 	if plan.Create = revision; p.Remembers {
 		plan.Role, plan.Memory = role, p.reader.MemoryFor(&s.Slot, revision)
 		plan.Interrupted = role == roleIncumbent && s.interrupted()
+	}
+	if fallback := s.FallbackFor(revision); fallback != 0 && p.KeepsFallback {
+		plan.Memory = cmp.Or(plan.Memory, &modelv1.SlotMemory{})
+		plan.Memory.FallbackRevision = fallback
 	}
 	before := s.Attempt
 	if role == roleIncumbent {

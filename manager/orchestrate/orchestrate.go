@@ -11,8 +11,9 @@
 // A slot becomes vacant without a plan:
 //
 //   - If its task ended by itself, the restart policy decides about the next one.
-//   - If the node is Down or removed, the task is lost, and the slot gets the next one at once. So it does if the node
-//     has a condition and has not started the task. A node that is Unknown keeps its tasks.
+//   - If the node is Down or removed, the task is lost, and the slot gets the next one at once. A node that is
+//     Unknown keeps its tasks.
+//   - A task that is stuck on its node is lost too, unless that would cause an outage or endanger data, see givesUp.
 //
 // All planned work is a handover: an update, a rollback, a move, a drain and a violated constraint. A slot gets its turn,
 // and then a successor beside the incumbent. Under stop-first the successor is held: its node prepares it, the incumbent
@@ -82,7 +83,7 @@ type Result struct {
 	// Nodes has, by slot, the node for a task that has none yet. In other slots, or if that node refuses the task,
 	// package schedule chooses.
 	Nodes map[uint64]id.ID
-	// LastChoices has, by revision, the nodes on which its tasks fail, for schedule.Group.
+	// LastChoices has, by revision, the nodes on which its tasks fail or are stuck, for schedule.Group.
 	LastChoices map[uint64]map[id.ID]int64
 	// Starting has, for each revision that nodes have rejected, the number of its tasks that each node is starting, for
 	// schedule.Group.

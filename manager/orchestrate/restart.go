@@ -14,7 +14,7 @@ func (p *planner) restart(s *plannedSlot, plan *SlotPlan) {
 		if t := s.Attempt; t != nil && t.Held() && t.Class == slot.Evicted && s.Successor == nil && p.rollout.Role == roleHeld {
 			p.create(s, plan, revision, roleHeld) // the handover was too far advanced to end, and the slot must keep its room
 		}
-	case old.EndedByItself() && old.Wanted():
+	case old.EndedByItself() && old.Wanted() && p.fallback(s) == 0:
 		if at, again := p.reader.RestartTime(old); again && p.reached(at) {
 			p.create(s, plan, revision, roleIncumbent)
 		}
@@ -23,14 +23,13 @@ func (p *planner) restart(s *plannedSlot, plan *SlotPlan) {
 	}
 }
 
-// deferReplacements finds the tasks that have waited for a node, and would now start beside another task of their slot. None
-// waits for a node with a condition, which may never confirm the stop.
+// deferReplacements finds the tasks that have waited for a node, and would now start beside another task of their slot.
 func (p *planner) deferReplacements() {
 	if p.rollout.Role == roleOverlapping && !servicemode.IsJob(p.svc.GetSpec()) {
 		return
 	}
 	for i := range p.slots {
-		if s := &p.slots[i]; s.stopping && !s.onFaultyNode && s.Incumbent.Live() && !s.Incumbent.Placed() {
+		if s := &p.slots[i]; s.stopping && s.Incumbent.Live() && !s.Incumbent.Placed() {
 			p.result.Deferred = append(p.result.Deferred, s.Incumbent.ID)
 		}
 	}

@@ -30,6 +30,8 @@ type Situation struct {
 	// Prospect returns whether the next task of a slot finds a node with the revision. task has the slot, and has ended or must
 	// leave its node. Nil means that each does.
 	Prospect func(task id.ID, revision uint64) Prospect
+	// Replaceable reports whether most nodes are healthy, and one of them takes the next task in the slot of a stuck task now.
+	Replaceable func(task id.ID) bool
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.
 	Leaving func(node id.ID) Prospect
@@ -43,6 +45,8 @@ type Situation struct {
 	Remembers bool
 	// KeepsLastCompleted is true if the store keeps the last completed run of a job, which needs feature level 5.
 	KeepsLastCompleted bool
+	// KeepsFallback is true if the store keeps the fallback revision of a slot, which needs feature level 5.
+	KeepsFallback bool
 	// Holds is true if the nodes can hold a successor. Otherwise stop-first stops a task before its successor exists.
 	Holds bool
 	// AwaitsLeases is true if no container of the exclusive service can start, because unknown ones may run.
@@ -68,6 +72,8 @@ type Node struct {
 	// Condition describes why the node gets no new tasks, for example "has a full disk".
 	// Empty means that it has no condition.
 	Condition string
+	// Sickness describes in the same way why the node cannot observe, start or stop tasks.
+	Sickness string
 	// JoinedAt is the log time at which the node joined, in Unix nanoseconds.
 	JoinedAt int64
 	// LeaveBy is the log time until which a running task that must leave the node waits for its successor. The largest

@@ -18,8 +18,10 @@ type plannedSlot struct {
 
 	// stopping is true if the container of a task that must end may still run.
 	stopping bool
-	// onFaultyNode is true if a task that has not ended is on a node with a condition.
+	// onFaultyNode is true if a task that has not ended is unresponsive, or on a node with a condition. It only orders the turns.
 	onFaultyNode bool
+	// evacuates is true if the incumbent leaves its node because it is stuck.
+	evacuates bool
 
 	// failure is a task that has failed in the update or the move that is in progress, or nil.
 	failure *Task
@@ -66,9 +68,10 @@ func (p *planner) group() {
 // readSlot classifies the tasks of s, and finds those that have a part in it.
 func (p *planner) readSlot(s *plannedSlot) {
 	s.Slot = p.reader.Read(s.tasks)
+	p.evacuate(s)
 	for i := range s.tasks {
 		t := &s.tasks[i]
-		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && p.Nodes[t.Node].Condition != ""
+		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && (t.Unresponsive || p.Nodes[t.Node].Condition != "")
 		s.stopping = s.stopping || (t.Class == slot.Stopping || t.Class == slot.Evicted) && !t.Held()
 		if t.Placed() && !t.Held() && t != s.Incumbent && t != s.Successor {
 			s.stopping = true // planSlot shuts it down

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // nextRevision returns the revision of a task that s gets outside the turns of an update: after a loss, in a drain or in a
@@ -38,11 +39,24 @@ func (p *planner) successorRevision(s *plannedSlot) uint64 {
 func (p *planner) ownRevision(s *plannedSlot) uint64 {
 	switch {
 	case s.Incumbent != nil:
-		return s.Incumbent.Revision
+		return cmp.Or(p.fallback(s), s.Incumbent.Revision)
 	case !p.rollout.SpreadsTarget || p.global():
 		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
 	}
 	return p.svc.GetTarget()
+}
+
+// fallback returns the revision to which s returns, or 0. It does if the rollout is paused, and no program has started in
+// the slot since a task of that revision was stopped.
+func (p *planner) fallback(s *plannedSlot) uint64 {
+	t := s.Incumbent
+	if !p.rollout.Paused || t.Observed != taskstate.Rejected || !t.NeverStarted() {
+		return 0
+	}
+	if revision := t.Memory.GetFallbackRevision(); !p.lacksPins(revision) {
+		return revision
+	}
+	return 0
 }
 
 // trustsTarget reports whether the target has run and has not failed in s, or s has no better choice.

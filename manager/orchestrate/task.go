@@ -2,7 +2,6 @@ package orchestrate
 
 import (
 	"github.com/skep-project/skep/internal/slot"
-	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,7 +15,10 @@ const (
 )
 
 // serves reports whether t runs on a node that confirms it.
-func (p *planner) serves(t *Task) bool { return t.Runs() && p.Nodes[t.Node].ready() }
+func (p *planner) serves(t *Task) bool { return t.Runs() && p.observes(t) }
+
+// observes reports whether the node of t confirms its state.
+func (p *planner) observes(t *Task) bool { return p.Nodes[t.Node].ready() && !t.Unresponsive }
 
 // classify returns the class of t and its stopReason.
 func (p *planner) classify(t *Task) (slot.Class, string) {
@@ -27,12 +29,15 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 		return slot.Live, ""
 	}
 	n, member := p.Nodes[t.Node]
-	fault := p.nodeFault(t, n, member)
 	exclusive := p.Service.GetSpec().GetExclusive()
+	fault, awaitsEnd := absence(n, member), exclusive
+	if fault == "" && p.givesUp(t) {
+		fault, awaitsEnd = n.fault(), exclusive || t.WritesData && !t.ProgramEnded
+	}
 	switch {
 	case exclusive && !t.MayRun:
 		return slot.Lost, "the lease of its node has ended"
-	case fault != "" && (!exclusive || t.Held()):
+	case fault != "" && (!awaitsEnd || t.Held()):
 		return slot.Lost, fault
 	case !t.Wanted():
 		return slot.Stopping, ""
@@ -48,16 +53,13 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 	return slot.Live, why
 }
 
-// nodeFault returns why the node of t may never report its end, or "". member is false if n is not part of the cluster.
-// A global service has no other node for a task, so it waits for a node with a condition.
-func (p *planner) nodeFault(t *Task, n Node, member bool) string {
+// absence returns why a node reports nothing, or "". member is false if n is not part of the cluster.
+func absence(n Node, member bool) string {
 	switch {
 	case !member:
 		return "its node was removed from the cluster"
 	case n.down():
 		return "node " + n.Name + " is down"
-	case n.Condition != "" && t.Observed < taskstate.Starting && !p.global():
-		return "node " + n.Name + " " + n.Condition
 	}
 	return ""
 }

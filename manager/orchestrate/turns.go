@@ -31,7 +31,7 @@ func (p *planner) giveTurns() {
 			}
 		case t.Live() && !t.Placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
-		case s.onFaultyNode: // it may never go on, so it delays only the turns on such nodes
+		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
 		case p.betweenTasks(s), t.Runs():
@@ -42,6 +42,9 @@ func (p *planner) giveTurns() {
 	for _, s := range p.wanted {
 		if s.Successor != nil && !p.needsSuccessor(s) {
 			s.abandonSuccessor()
+		}
+		if s.evacuates { // as after the loss of a node, all slots go at once
+			s.hasTurn = p.drainProgress(s) == waiting
 		}
 	}
 	if drains {
@@ -94,7 +97,7 @@ func (p *planner) mayInterrupt(s *plannedSlot) bool {
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
-// Slots that a node with a condition delays do not count for slots on other nodes.
+// Slots on faulty nodes do not count for the others.
 func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
 	var queue []*plannedSlot
 	busy, heldUp := 0, 0

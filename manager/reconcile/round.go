@@ -36,6 +36,10 @@ type round struct {
 	stoppingExcesses map[string]string
 	// hasOldAgents is true if a node that is not Down is below feature level 4.
 	hasOldAgents bool
+	// hasFaultyNodes is true if a node is sick or has a condition.
+	hasFaultyNodes bool
+	// replaceables contains the results of replaceable.
+	replaceables map[refusalKey]bool
 	// networks contains the free addresses of the networks that the round has used.
 	networks map[id.ID]*networkAddresses
 	// newVolumes contains the volumes that the round pins, by name.
@@ -70,7 +74,8 @@ type outcome struct {
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
+		replaceables: make(map[refusalKey]bool),
+		prospects:    make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
 	if len(w.dirty) == 0 {
 		return r
 	}
@@ -78,6 +83,7 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r.reapNodes = make(map[id.ID]reap.Node, len(w.nodes))
 	for node, f := range w.nodes {
 		r.reapNodes[node] = f.reap
+		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty()
 		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
 		if !f.pending { // else a global job would wait for it
 			r.planNodes[node] = f.plan

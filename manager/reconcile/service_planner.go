@@ -460,6 +460,9 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		if t.Role == modelv1.TaskRole_TASK_ROLE_UNSPECIFIED {
 			in.MaxAttempts = sp.service.GetSpec().GetRestart().GetMaxAttempts()
 		}
+		if r := t.Memory.GetFallbackRevision(); r != 0 && t.RanAt == 0 && t.Desired <= taskstate.Running && !slices.Contains(in.Kept, r) {
+			in.Kept = append(in.Kept, r)
+		}
 		in.Tasks = append(in.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],

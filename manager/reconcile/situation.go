@@ -56,6 +56,8 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
 		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(), AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
 		KeepsLastCompleted: sp.snap.FeatureLevel() >= featurelevel.Fifth,
+		KeepsFallback:      sp.snap.FeatureLevel() >= featurelevel.Fifth,
+		Replaceable:        func(task id.ID) bool { return sp.replaceable(sp.snap.Task(task), o) },
 		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
@@ -117,6 +119,9 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 		planned.HostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
 	}
 	planned.MayRun = r.snap.MayRun(t)
+	if r.hasFaultyNodes {
+		r.addSickness(&planned, t)
+	}
 	return planned
 }
 

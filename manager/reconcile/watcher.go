@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/schedule"
@@ -56,6 +57,8 @@ type nodeFacts struct {
 	volumesIndex, leaseEnded uint64
 	// history changes when the node has applied its first assignments after a restore.
 	history string
+	// sick is the status of a sick node, else nil.
+	sick *modelv1.NodeStatus
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -90,6 +93,9 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 		// gets no new tasks, because it is unknown which of the two machines would run
 		// them.
 		f.plan.Availability = modelv1.Availability_AVAILABILITY_PAUSE
+	}
+	if cause := sickness.OfNode(n.GetStatus()); cause != 0 {
+		f.sick, f.plan.Sickness = n.GetStatus(), sickness.Describe(cause).Text
 	}
 	if f.place.Condition != 0 {
 		f.plan.Condition, _ = schedule.ConditionText(f.place.Condition)
@@ -233,7 +239,7 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 	} else {
 		w.nodes[node] = f
 	}
-	if f != nil && old != nil && reflect.DeepEqual(f, old) {
+	if f != nil && old != nil && f.sick == old.sick && reflect.DeepEqual(f, old) {
 		return
 	}
 	w.markServicesOn(snap, node)

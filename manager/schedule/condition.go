@@ -15,6 +15,9 @@ func conditionOf(s *modelv1.NodeStatus) modelv1.NodeConditionType {
 		return 0
 	}
 	c := s.GetConditions()[0].GetType()
+	if c == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE { // any other one is worse
+		c = s.GetConditions()[len(s.GetConditions())-1].GetType()
+	}
 	if _, known := modelv1.NodeConditionType_name[int32(c)]; !known || c == 0 {
 		return unknownCondition
 	}
@@ -34,6 +37,8 @@ func ConditionText(c modelv1.NodeConditionType) (one, many string) {
 		return "has no container runtime", "have no container runtime"
 	case modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE:
 		return "has a full disk", "have a full disk"
+	case modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE:
+		return "has a disk that does not answer", "have a disk that does not answer"
 	case modelv1.NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND:
 		return "does not apply its assignments", "do not apply their assignments"
 	}

@@ -2,6 +2,7 @@ package stats
 
 import (
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -23,7 +24,8 @@ func missingTasks(snap *store.Snapshot, lost map[string]bool) map[string]int {
 func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]bool) int {
 	tasks := snap.TasksByService(id.ID(svc.GetId()))
 	runs := func(t *store.Task) bool {
-		return t.HoldsReplica() && t.Observed == taskstate.Running && !lost[string(t.Node[:])]
+		return t.HoldsReplica() && t.Observed == taskstate.Running && !lost[string(t.Node[:])] &&
+			!sickness.OfTask(snap.Node(t.Node).GetStatus(), t.ID).GetProgramEnded()
 	}
 	if svc.GetSpec().GetGlobal() == nil {
 		missing := int(svc.GetSpec().GetReplicated().GetReplicas())

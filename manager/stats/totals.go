@@ -1,10 +1,13 @@
 package stats
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/meter"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -63,6 +66,8 @@ func byOutcome(counters *[outcomes]meter.Counter) map[string]uint64 {
 
 // ObjectCounts contains the number of objects by kind and state.
 type ObjectCounts struct {
+	// SickNodes has the cause for each sick node, by its name.
+	SickNodes map[string]string
 	// Objects has the number of objects in each table.
 	Objects map[string]int
 	// Tasks counts by observed state, Nodes by state, Availability by availability. Tasks
@@ -135,6 +140,7 @@ var availabilities = map[modelv1.Availability]string{
 // nodes counts the nodes and returns the ids of the lost ones.
 func (c *ObjectCounts) nodes(snap *store.Snapshot, now time.Time) map[string]bool {
 	lost := map[string]bool{}
+	c.SickNodes = map[string]string{}
 	for n := range snap.Nodes() {
 		state := nodeStates[n.GetStatus().GetState()]
 		if state == "" {
@@ -148,6 +154,9 @@ func (c *ObjectCounts) nodes(snap *store.Snapshot, now time.Time) map[string]boo
 		}
 		if n.GetStatus().GetLostSince() != 0 {
 			lost[string(n.GetId())] = true
+		}
+		if cause := sickness.OfNode(n.GetStatus()); cause != 0 {
+			c.SickNodes[cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), id.ID(n.GetId()).String())] = sickness.Describe(cause).Name
 		}
 		c.certificate(n.GetCurrent(), now)
 	}

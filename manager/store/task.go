@@ -86,7 +86,7 @@ func (t *Task) InSlot() slot.Task {
 		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
-		HostLost: t.HostLost, Interrupted: t.Interrupted, Reason: t.Reason,
+		HostLost: t.HostLost, Interrupted: t.Interrupted, Reason: t.Reason, RegistryUnreachable: t.Detail.GetRegistryUnreachable(),
 	}
 }
 

@@ -34,6 +34,15 @@ var clusterMetrics = []metric{
 	gauge("cluster_untrusted_services", "Services with an image that the rules for images do not trust.", ofManager(func(m *manager.Stats) float64 { return float64(m.Objects.UntrustedServices) })),
 	values(prometheus.GaugeValue, "cluster_nodes", "Nodes of the swarm by state.", []string{"state"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Nodes })),
+	values(prometheus.GaugeValue, "cluster_node_sick", "1 for a node that cannot observe, start or stop tasks; the cause is disk, runtime, shim or container.", []string{"node", "cause"},
+		func(f *Sample, send emit) {
+			if f.Manager == nil {
+				return
+			}
+			for name, cause := range f.Manager.Objects.SickNodes {
+				send(1, name, cause)
+			}
+		}),
 	values(prometheus.GaugeValue, "cluster_nodes_availability", "Nodes of the swarm by availability.", []string{"availability"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Availability })),
 	values(prometheus.GaugeValue, "cluster_certificates", "Certificates of nodes by state: good, late (renewal overdue) or expired.", []string{"state"},

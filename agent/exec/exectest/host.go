@@ -3,7 +3,7 @@
 //
 // A [Host] is one machine; its containers outlive every agent that runs on it. By default
 // every call succeeds at once, and containers run until they are stopped. A [Script]
-// makes a task slow, failing or short-lived. The methods Exit, Vanish, SetDown and Reboot
+// makes a task slow, failing or short-lived. The methods Exit, Vanish, SetDown, Hang and Reboot
 // cause faults.
 //
 // The package uses the time package, so a host inside a synctest bubble uses virtual
@@ -55,14 +55,16 @@ type Script struct {
 
 // A Host is a machine with containers. Its methods are safe for concurrent use.
 type Host struct {
-	mu         sync.Mutex // guards the fields below; held for memory only
-	containers map[id.ID]*container
-	remnants   map[id.ID]exec.Spec // remains of interrupted Prepare calls, and held tasks without a container
-	fetched    map[id.ID]bool      // tasks whose image PrepareHeld has fetched
-	script     func(exec.Spec) Script
-	down       bool
-	starts     map[id.ID]int
-	identities exec.Identities
+	mu           sync.Mutex // guards the fields below; held for memory only
+	containers   map[id.ID]*container
+	remnants     map[id.ID]exec.Spec // remains of interrupted Prepare calls, and held tasks without a container
+	fetched      map[id.ID]bool      // tasks whose image PrepareHeld has fetched
+	script       func(exec.Spec) Script
+	down         bool
+	hangs        Calls
+	hangsChanged chan struct{} // closed and replaced when hangs changes
+	starts       map[id.ID]int
+	identities   exec.Identities
 
 	network *Network
 }
@@ -70,12 +72,13 @@ type Host struct {
 // NewHost returns a host without containers.
 func NewHost() *Host {
 	return &Host{
-		containers: make(map[id.ID]*container),
-		remnants:   make(map[id.ID]exec.Spec),
-		fetched:    make(map[id.ID]bool),
-		starts:     make(map[id.ID]int),
-		script:     ReadScript,
-		network:    NewNetwork("/run/netns"),
+		containers:   make(map[id.ID]*container),
+		remnants:     make(map[id.ID]exec.Spec),
+		fetched:      make(map[id.ID]bool),
+		starts:       make(map[id.ID]int),
+		script:       ReadScript,
+		hangsChanged: make(chan struct{}),
+		network:      NewNetwork("/run/netns"),
 	}
 }
 
@@ -232,7 +235,10 @@ type runtime struct {
 	cluster, node id.ID
 }
 
-func (r *runtime) Describe(context.Context) (*modelv1.NodeDescription, error) {
+func (r *runtime) Describe(ctx context.Context) (*modelv1.NodeDescription, error) {
+	if err := r.host.answer(ctx, Reads); err != nil {
+		return nil, err
+	}
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()
 	if r.host.down {
@@ -244,7 +250,10 @@ func (r *runtime) Describe(context.Context) (*modelv1.NodeDescription, error) {
 	}, nil
 }
 
-func (r *runtime) List(context.Context) ([]exec.Container, error) {
+func (r *runtime) List(ctx context.Context) ([]exec.Container, error) {
+	if err := r.host.answer(ctx, Reads); err != nil {
+		return nil, err
+	}
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()
 	if r.host.down {
@@ -253,7 +262,9 @@ func (r *runtime) List(context.Context) ([]exec.Container, error) {
 	var found []exec.Container
 	for c := range maps.Values(r.host.containers) {
 		if c.spec.Cluster == r.cluster && c.spec.Node == r.node {
-			found = append(found, c.listed())
+			l := c.listed()
+			l.Silent = l.Running && r.host.hangs&Shims != 0
+			found = append(found, l)
 		}
 	}
 	for task, spec := range r.host.remnants {
@@ -266,5 +277,5 @@ func (r *runtime) List(context.Context) ([]exec.Container, error) {
 }
 
 func (r *runtime) Task(spec exec.Spec) exec.Controller {
-	return &controller{host: r.host, spec: spec}
+	return hanging{&controller{host: r.host, spec: spec}}
 }

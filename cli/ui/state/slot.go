@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -157,7 +159,7 @@ func (s *Slot) phase(now int64) Phase {
 		return Done
 	case s.Node != nil && s.Node.Absent() && taskstate.UnknownSince(state, s.Node.Status()) != 0:
 		return Lost
-	case s.EndedByReboot():
+	case s.EndedByReboot(), s.Unresponsive() != nil:
 		s.Failure = s.Task
 		return Failing
 	case !holdsSlot(s.Task): // its successor comes when it has stopped
@@ -185,6 +187,15 @@ func (s *Slot) successorWaits() bool {
 func (s *Slot) EndedByReboot() bool {
 	since := s.Task.GetUnknownSince()
 	return since != 0 && s.Node != nil && since == s.Node.Status().GetRebootedAt()
+}
+
+// Unresponsive returns the report of a node that cannot observe, start or stop the current task, or nil.
+func (s *Slot) Unresponsive() *modelv1.UnresponsiveTask {
+	task, err := id.FromBytes(s.Task.GetTask().GetId())
+	if err != nil || s.Node == nil {
+		return nil
+	}
+	return sickness.OfTask(s.Node.Status(), task)
 }
 
 // failed reports whether a task of the slot has ended although it should not.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/sickness"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -26,6 +27,7 @@ var conditionParts = map[modelv1.NodeConditionType]string{
 	modelv1.NodeConditionType_NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE:  "Journal",
 	modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE: "Runtime",
 	modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE:       "Disk",
+	modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE:   "Disk",
 }
 
 // Faults returns the faults of a node. An absent node has none.
@@ -45,7 +47,15 @@ func Faults(s *state.Swarm, n *state.Node) (faults []Fault) {
 		if !known {
 			part = "Agent"
 		}
-		add(part, name, "%s gets no new tasks: "+name+".", c.GetMessage())
+		advice := c.GetMessage()
+		if cause := sickness.OfCondition(c); cause != 0 {
+			advice += ". On the host, " + sickness.Describe(cause).Repair
+		}
+		add(part, name, "%s gets no new tasks: "+name+".", advice)
+	}
+	if len(n.Status().GetUnresponsiveTasks()) > 0 {
+		d := sickness.Describe(sickness.OfNode(n.Status()))
+		add("Tasks", "tasks unresponsive", "%s "+d.Text+".", "On the host, "+d.Repair)
 	}
 	if text := n.GetNode().GetDescription().GetNetworkFault(); text != "" {
 		add("Network", "network unavailable", "%s gets no tasks with networks.", text)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -147,6 +148,9 @@ func Slot(s *state.Slot) string {
 	case state.Failing:
 		if s.EndedByReboot() {
 			return "ended with a reboot of its host"
+		}
+		if u := s.Unresponsive(); u != nil {
+			return sickness.TaskText(s.Node.Name, u)
 		}
 		if s.Runs() {
 			return "runs again after: " + TaskEnd(s.Failure)

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/exclusive"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -42,6 +43,10 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 		v.Task.Reason = cmp.Or(heldReason(snap, t), t.Reason)
 		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && EndedByReboot(t, reboot) {
 			v.UnknownSince = reboot
+		}
+		if u := sickness.OfTask(n.GetStatus(), t.ID); u != nil && !t.Terminal() {
+			v.UnknownSince = cmp.Or(v.UnknownSince, u.GetSince())
+			v.Task.Reason = cmp.Or(v.Task.Reason, sickness.TaskText(v.NodeName, u))
 		}
 	}
 	return v

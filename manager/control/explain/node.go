@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/keys/rootca"
@@ -38,6 +39,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	e.certificate(n)
 	e.contact(n)
 	e.logSpace(n)
+	e.unresponsiveTasks(n)
 	e.conditions(n)
 	switch n.GetSpec().GetAvailability() {
 	case modelv1.Availability_AVAILABILITY_PAUSE:
@@ -170,6 +172,9 @@ func (e *explainer) conditions(n *modelv1.Node) {
 	for _, c := range n.GetStatus().GetConditions() {
 		text, _ := schedule.ConditionText(c.GetType())
 		command, more := daemonLog, []string{onMachine}
+		if cause := sickness.OfCondition(c); cause != 0 {
+			more = []string{repair(cause), onMachine}
+		}
 		if isDiskPressure(c) {
 			command, more = e.fullDisk(idOf(n.GetId()))
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -28,7 +29,7 @@ func (e *explainer) serves(t *store.Task) bool {
 		return false
 	}
 	n := e.snap.Node(t.Node)
-	return taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !display.EndedByReboot(t, display.LastReboot(e.snap, n))
+	return sickness.OfTask(n.GetStatus(), t.ID) == nil && taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !display.EndedByReboot(t, display.LastReboot(e.snap, n))
 }
 
 // besideIncumbent adds to the reason of t that the task before it serves, if t is such a successor.
@@ -52,6 +53,9 @@ func (e *explainer) besideIncumbent(t *store.Task, r reason) reason {
 // prepared explains a held task that its node has prepared.
 func (e *explainer) prepared(t *store.Task) reason {
 	node, old := e.nodeName(t.Node), e.incumbent(t)
+	if r := e.unresponsive(old); r.text != "" {
+		return r
+	}
 	if old == nil || old.HoldsReplica() {
 		return reason{rank: rankWaiting, text: fmt.Sprintf("it is prepared on %s, and starts when the slot has its turn", node), command: "ctl service ps " + shortServiceName(e.snap, t)}
 	}

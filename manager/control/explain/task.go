@@ -41,6 +41,7 @@ func (e *explainer) task(t *store.Task) {
 		}
 		e.networks([]*store.Task{t})
 		e.keptPorts(e.snap.Service(t.Service), []*store.Task{t})
+		e.leftData([]*store.Task{t})
 		return
 	}
 	next := ""
@@ -104,6 +105,8 @@ func (e *explainer) reason(t *store.Task) reason {
 	case lost != 0:
 		return reason{rank: rankFailing, text: fmt.Sprintf("no contact with its node %s for %s", node, e.duration(lost)), command: "ctl explain " + e.nodeRef(t.Node),
 			evidence: []string{e.successorStart(t, n)}}
+	case e.unresponsive(t).text != "":
+		return e.unresponsive(t)
 	case display.EndedByReboot(t, display.LastReboot(e.snap, n)):
 		return reason{rank: rankFailing, text: fmt.Sprintf("its node %s was restarted, and has not reported its tasks yet", node), command: "ctl explain " + e.nodeRef(t.Node)}
 	case e.pulls.Retry(t.Node, t.ID) != "" && len(n.GetStatus().GetConditions()) == 0:

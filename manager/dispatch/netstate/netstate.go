@@ -68,6 +68,8 @@ func New(s *store.Store) *Networks { return &Networks{store: s, stay: stayTime} 
 type networkNode struct {
 	number   uint32
 	stopping bool // the host shuts down
+	// sick is the status of a node with unresponsive tasks, else nil. A changed status is another pointer.
+	sick *modelv1.NodeStatus
 	// These are the values for placeholders in the host names of tasks.
 	hostname, system, architecture string
 }
@@ -77,10 +79,14 @@ func networkNodeOf(n *modelv1.Node) networkNode {
 		return networkNode{}
 	}
 	d := n.GetDescription()
-	return networkNode{
+	node := networkNode{
 		number: n.GetNumber(), stopping: n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
 		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(),
 	}
+	if len(n.GetStatus().GetUnresponsiveTasks()) > 0 {
+		node.sick = n.GetStatus()
+	}
+	return node
 }
 
 // A usedObject is an object that nodes need.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/dispatch/encoded"
 	"github.com/skep-project/skep/manager/store"
@@ -184,6 +185,9 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	}
 	if t.Held() { // agents of all versions leave a stopping task out of their names, unlike a starting one
 		m.Stopping, m.HostPorts, m.Hostname = true, nil, ""
+	}
+	if sickness.OfTask(node.sick, t.ID).GetProgramEnded() {
+		m.Ready, m.Stopping = false, true
 	}
 	setTaskTeam(m, snap.TeamOfService(t.Service))
 	for _, a := range t.Attachments {

@@ -14,11 +14,12 @@
 package modelv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -4796,7 +4797,9 @@ type UnresponsiveTask struct {
 	// The program has run, and the kernel shows that none of its processes is left.
 	ProgramEnded bool `protobuf:"varint,3,opt,name=program_ended,json=programEnded,proto3" json:"program_ended,omitempty"`
 	// The fault has lasted for longer than its time limit.
-	Stuck         bool `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	Stuck bool `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	// Log time of the first report. The leader sets it.
+	Since         int64 `protobuf:"varint,5,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4857,6 +4860,13 @@ func (x *UnresponsiveTask) GetStuck() bool {
 		return x.Stuck
 	}
 	return false
+}
+
+func (x *UnresponsiveTask) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
 }
 
 // NodeCondition is a fault of a node that is still in contact. While it lasts, the node
@@ -8962,12 +8972,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"conditions\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x12#\n" +
 	"\rrestart_lease\x18\x15 \x01(\x03R\frestartLease\x12N\n" +
-	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\x86\x02\n" +
+	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\x9c\x02\n" +
 	"\x10UnresponsiveTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12;\n" +
 	"\x05cause\x18\x02 \x01(\x0e2%.skep.model.v1.UnresponsiveTask.CauseR\x05cause\x12#\n" +
 	"\rprogram_ended\x18\x03 \x01(\bR\fprogramEnded\x12\x14\n" +
-	"\x05stuck\x18\x04 \x01(\bR\x05stuck\"f\n" +
+	"\x05stuck\x18\x04 \x01(\bR\x05stuck\x12\x14\n" +
+	"\x05since\x18\x05 \x01(\x03R\x05since\"f\n" +
 	"\x05Cause\x12\x15\n" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

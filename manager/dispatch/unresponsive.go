@@ -1,0 +1,60 @@
+package dispatch
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxUnresponsive limits the unresponsive tasks of a node. The managers get further ones when the first have ended.
+const maxUnresponsive = 2000
+
+// sanitizeUnresponsive returns the valid tasks, each once and ordered by id.
+func sanitizeUnresponsive(all []*modelv1.UnresponsiveTask) (out []*modelv1.UnresponsiveTask) {
+	for _, u := range all[:min(len(all), maxUnresponsive)] {
+		if len(u.GetTask()) == id.Size {
+			cause := min(max(u.GetCause(), sickness.Disk), sickness.Container)
+			out = append(out, &modelv1.UnresponsiveTask{Task: u.GetTask(), Cause: cause, ProgramEnded: u.GetProgramEnded(), Stuck: u.GetStuck()})
+		}
+	}
+	slices.SortFunc(out, func(a, b *modelv1.UnresponsiveTask) int { return bytes.Compare(a.GetTask(), b.GetTask()) })
+	return slices.CompactFunc(out, func(a, b *modelv1.UnresponsiveTask) bool { return bytes.Equal(a.GetTask(), b.GetTask()) })
+}
+
+// applyHealth applies the last conditions and unresponsive tasks of a node, as far as the feature level allows. It stores
+// the tasks at once, because the agent has waited already.
+func (l *leases) applyHealth(snap *store.Snapshot, node id.ID, now time.Time) {
+	ls := l.nodes[node]
+	if ls.health == nil {
+		return
+	}
+	if snap.FeatureLevel() < featurelevel.Fifth {
+		isNew := func(c *modelv1.NodeCondition) bool { return sickness.OfCondition(c) == sickness.Disk }
+		l.report(ls, slices.DeleteFunc(slices.Clone(ls.health.GetConditions()), isNew), now)
+		return
+	}
+	l.report(ls, ls.health.GetConditions(), now)
+	var tasks []*modelv1.UnresponsiveTask
+	for _, u := range ls.health.GetUnresponsiveTasks() {
+		x, _ := id.FromBytes(u.GetTask()) // a zero id matches no task
+		if t := snap.Task(x); t != nil && t.Node == node {
+			u = proto.CloneOf(u)
+			u.Since = cmp.Or(sickness.OfTask(ls.status, x).GetSince(), now.UnixNano())
+			tasks = append(tasks, u)
+		}
+	}
+	if !slices.EqualFunc(tasks, ls.status.GetUnresponsiveTasks(), func(a, b *modelv1.UnresponsiveTask) bool { return proto.Equal(a, b) }) {
+		s := cloneStatus(ls.status)
+		s.UnresponsiveTasks = tasks
+		l.set(ls, s)
+	}
+}

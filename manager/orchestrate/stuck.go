@@ -1,0 +1,45 @@
+package orchestrate
+
+import (
+	"cmp"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// givesUp reports whether t is stuck, and its slot goes on without it. A task whose program may run stays if it writes data,
+// and a task that may serve stays until its successor does, see evacuate. A global service has no other node for a task.
+func (p *planner) givesUp(t *Task) bool {
+	switch {
+	case !t.Stuck, p.global():
+		return false
+	case !t.Wanted(), t.Role != roleIncumbent:
+		return true
+	case t.ProgramEnded, t.Observed < taskstate.Starting:
+	case t.WritesData, t.Observed == taskstate.Running && t.Run == 0:
+		return false
+	}
+	return p.Replaceable(t.ID)
+}
+
+// evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy.
+func (p *planner) evacuate(s *plannedSlot) {
+	t := s.Incumbent
+	if !t.Runs() || !t.Stuck || t.WritesData || p.global() {
+		return
+	}
+	if s.Successor.Placed() || p.Replaceable(t.ID) { // the successor can have taken the last room
+		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
+	}
+}
+
+// successorRole returns the role of a new task in a handover of s.
+func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
+	if s.evacuates {
+		return roleOverlapping
+	}
+	return p.rollout.Role
+}
+
+// fault returns why tasks are stuck on n.
+func (n Node) fault() string { return "node " + n.Name + " " + cmp.Or(n.Sickness, n.Condition) }
