@@ -54,7 +54,7 @@ func (sp *servicePlanner) placeOnOwnNode(plan orchestrate.SlotPlan, o *outcome) 
 		old = sp.predecessor(sp.id, slotKey{node: plan.Node}, true)
 		sp.vacate(sp.group(revision{sp.id, plan.Create}), old)
 	}
-	p := sp.placeOn(plan.Create, plan.Node, old, o)
+	p := sp.placeOn(sp.group(revision{sp.id, plan.Create}), plan.Create, plan.Node, old, o)
 	if p.node.IsZero() {
 		reason, lacksResources := sp.scheduler().Refusal(sp.group(revision{sp.id, plan.Create}), plan.Node)
 		o.refuse(plan.Node, cmp.Or(reason, p.reason), lacksResources)

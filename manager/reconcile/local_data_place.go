@@ -22,19 +22,20 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 	if !slices.ContainsFunc(sp.template(number).GetContainer().GetMounts(), hasLastingData) {
 		return placement{}, false
 	}
-	g, tasks := sp.group(revision{sp.id, number}), slotTasks(sp.snap, sp.id, slotKey{slot: r.slot})
+	g, tasks := new(*sp.group(revision{sp.id, number})), slotTasks(sp.snap, sp.id, slotKey{slot: r.slot})
 	data := lastData(sp.snap, number, tasks)
 	f := sp.nodes[data.Node]
 	if f == nil || sp.keepsRejecting(data.Node, number, tasks) && sp.hasUntriedNode(g) {
 		return placement{}, false
 	}
+	g.DataNode = data.Node
 	old, last := sp.predecessorOf(g, r), sp.predecessor(sp.id, slotKey{slot: r.slot}, true)
 	fitsAfterLast := last != nil && last.Node == data.Node && sp.scheduler().AcceptsInPlaceOf(g, *last)
 	reason, lacksResources := sp.scheduler().Refusal(g, data.Node)
 	switch {
 	case reason == "", fitsAfterLast && r.held:
 		sp.vacate(g, old)
-		return sp.placeOn(number, data.Node, old, o), true
+		return sp.placeOn(g, number, data.Node, old, o), true
 	case fitsAfterLast:
 		if n, shortage := sp.startable(number, 1, o); n == 0 {
 			return placement{reason: shortage}, true

@@ -194,3 +194,21 @@ func TestOnlyLastingLocalDataKeepsASlotOnItsNode(t *testing.T) {
 		})
 	}
 }
+
+func TestANodeWithAFullDiskRestartsOnlyTheTasksWhoseDataItHas(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		source, pin string
+		want        int
+	}{{"db", "false", 2}, {"db", "true", 2}, {"", "false", 0}} {
+		t.Run(tt.source+" pin="+tt.pin, func(t *testing.T) {
+			runDataCluster(t, func(t *modelv1.TaskTemplate) {
+				t.Container.Mounts[0].Source, t.Container.Mounts[0].VolumeOptions = tt.source, map[string]string{"pin": tt.pin}
+			}, func(c *dataCluster) {
+				c.setCondition(2, modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE)
+				c.crash()
+				c.wantOn(tt.want)
+			})
+		})
+	}
+}

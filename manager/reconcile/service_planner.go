@@ -204,7 +204,7 @@ func (sp *servicePlanner) placeRevision(number uint64, requests []placementReque
 		if node, named := sp.named[r.slot]; named && sp.accepts(number, node) {
 			old := sp.predecessorOf(g, r)
 			sp.vacate(g, old)
-			places[i] = sp.placeOn(number, node, old, o)
+			places[i] = sp.placeOn(g, number, node, old, o)
 		} else if p, stays := sp.placeWithData(number, r, o); stays {
 			places[i] = p
 		} else {
@@ -263,7 +263,7 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 			continue
 		}
 		if old != nil {
-			places[i] = sp.placeOn(number, old.Node, old, o)
+			places[i] = sp.placeOn(g, number, old.Node, old, o)
 		}
 		if places[i].node.IsZero() {
 			rest, at = append(rest, requests[i]), append(at, i)
@@ -318,8 +318,8 @@ func (o *outcome) wakeAt(t time.Time) {
 }
 
 // placeOn places a new task of a revision on a node, in the room of old unless that is nil. The caller has vacated old.
-func (sp *servicePlanner) placeOn(number uint64, node id.ID, old *schedule.Predecessor, o *outcome) placement {
-	g, networks := sp.group(revision{sp.id, number}), sp.templateNetworks(number)
+func (sp *servicePlanner) placeOn(g *schedule.Group, number uint64, node id.ID, old *schedule.Predecessor, o *outcome) placement {
+	networks := sp.templateNetworks(number)
 	if n, shortage := sp.startable(number, 1, o); n == 0 {
 		return placement{reason: shortage}
 	}

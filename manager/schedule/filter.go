@@ -66,7 +66,7 @@ var filters = []*filter{
 	},
 	{
 		cause:   Faulty,
-		refuses: func(s *nodeLoad, _ *Group) bool { return s.Condition != 0 },
+		refuses: func(s *nodeLoad, g *Group) bool { return s.Condition != 0 && !g.toleratesCondition(&s.Node) },
 		words: func(_ *Group, refused []*nodeLoad) string {
 			return countEach(refused, func(s *nodeLoad) modelv1.NodeConditionType { return s.Condition }, ConditionText)
 		},

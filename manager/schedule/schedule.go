@@ -169,6 +169,8 @@ type Group struct {
 	// Volumes are the pinned volumes of the tasks. They can differ between the tasks of a revision, so
 	// GroupOf leaves the field empty.
 	Volumes []Volume
+	// DataNode has the data of the tasks in volumes without a pin, or is zero. GroupOf leaves the field empty.
+	DataNode id.ID
 	// LastChoices are the nodes that get a task only if no other one does, each with the time of the last failure there.
 	// GroupOf leaves the field empty.
 	LastChoices map[id.ID]int64

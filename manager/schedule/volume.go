@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
@@ -38,6 +39,12 @@ var volumeFilter = &filter{
 			return text, strings.Replace(text, "has ", "have ", 1)
 		})
 	},
+}
+
+// toleratesCondition reports whether n is only short of disk space, and has the data of the group. The space can still be enough.
+func (g *Group) toleratesCondition(n *Node) bool {
+	hasData := g.DataNode == n.ID || slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
+	return hasData && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
 }
 
 // volumeRefusal returns why the pinned volumes of the group do not allow a task on n, or "".
