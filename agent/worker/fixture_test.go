@@ -48,7 +48,9 @@ type fixture struct {
 	networks      []receivedNetworks // arguments of OnNetworks and OnNetworksCopy since the start
 	leaseEnd      time.Time          // result of EndGuard
 	guardError    error              // as above
-	guardHangs    bool               // EndGuard returns only when its context ends
+	diskHangs     bool               // last arguments of OnUnresponsive
+	unresponsive  []*modelv1.UnresponsiveTask
+	guardHangs    bool // EndGuard returns only when its context ends
 }
 
 // receivedNetworks are the arguments of a call of OnNetworks or OnNetworksCopy, and the number of
@@ -124,7 +126,7 @@ func (f *fixture) start() {
 	w, err := New(Config{
 		Cluster: f.cluster, Node: f.node, Hostname: "h", Journal: j,
 		Runtime: f.runtime(), Report: f.report, OnJournal: f.onJournal, Log: discard,
-		OnNetworks: f.onNetworks(false), OnNetworksCopy: f.onNetworks(true), EndGuard: f.endGuard,
+		OnNetworks: f.onNetworks(false), OnNetworksCopy: f.onNetworks(true), EndGuard: f.endGuard, OnUnresponsive: f.onUnresponsive,
 	})
 	if err != nil {
 		f.t.Fatal(err)

@@ -79,3 +79,22 @@ func TestAContainerThatCannotBeStoppedKeepsNoOtherRunning(t *testing.T) {
 		}
 	})
 }
+
+func TestAHostStopsItsGlobalTasksLast(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.host.SetScript(func(s exec.Spec) exectest.Script {
+			return exectest.Script{StopDelay: time.Duration(s.Slot) * 5 * time.Second}
+		})
+		collector := id.New()
+		global := f.put(collector, 4, taskstate.Running)
+		global.Slot = 0
+		f.apply(f.complete(5, global, f.put(id.New(), 4, taskstate.Running)))
+		stopped := make(chan error)
+		go func() { stopped <- f.StopWithHost(t.Context()) }()
+		f.wantLast("while the application stops", collector, taskstate.Running)
+		if err := <-stopped; err != nil {
+			t.Fatal(err)
+		}
+		f.wantLast("at the end", collector, taskstate.Orphaned)
+	})
+}

@@ -92,13 +92,18 @@ func (j *judge) notef(format string, args ...any) {
 	j.pending = append(j.pending, commit{at: time.Now(), note: note})
 }
 
-// review checks the commits since the last review.
-func (j *judge) review() {
+// takeCommits returns the commits since the last call.
+func (j *judge) takeCommits() []commit {
 	j.mu.Lock()
+	defer j.mu.Unlock()
 	commits := j.pending
 	j.pending = nil
-	j.mu.Unlock()
-	for _, c := range commits {
+	return commits
+}
+
+// review checks the commits since the last review.
+func (j *judge) review() {
+	for _, c := range j.takeCommits() {
 		if c.note != "" {
 			j.tracef(c, "", "STEP %s", c.note)
 			continue
@@ -171,6 +176,12 @@ func (j *judge) traceCommit(c commit) {
 
 func (j *judge) describeNode(n *modelv1.Node) string {
 	text := fmt.Sprintf("node %s: %v %v %v", n.GetDescription().GetHostname(), n.GetStatus().GetState(), n.GetSpec().GetAvailability(), n.GetSpec().GetLabels())
+	for _, c := range n.GetStatus().GetConditions() {
+		text += ", " + strings.TrimPrefix(c.GetType().String(), "NODE_CONDITION_TYPE_")
+	}
+	if count := len(n.GetStatus().GetUnresponsiveTasks()); count > 0 {
+		text += fmt.Sprintf(", %d unresponsive tasks", count)
+	}
 	switch by := n.GetLeaveBy(); by {
 	case 0:
 		return text

@@ -34,7 +34,7 @@ func TestAnExclusiveSlotWaitsForTheEndOfItsContainer(t *testing.T) {
 		{name: "the leases of its node ended", task: newTask(1, 1), nodes: nodes(down), want: "1: stop 1, make r1"},
 		{name: "the leases ended and it was told to stop", task: newTask(1, 1, stopped), nodes: nodes(down), want: "1: make r1"},
 		{name: "its node returned after the leases ended", task: newTask(1, 1, stopped), want: "1: make r1"},
-		{name: "its node has a condition", task: newTask(1, 1, mayRun, observed(taskstate.Preparing)), nodes: nodes(full), want: "1: stop 1"},
+		{name: "its node has a condition", task: newTask(1, 1, mayRun, isStuck, observed(taskstate.Preparing)), nodes: nodes(full), want: "1: stop 1"},
 		{name: "after a restore, its agent has stopped it before the planner wanted that", svc: svc(1, exclusive, neverRestart),
 			task: newTask(1, 1, observed(taskstate.Shutdown)), want: "1: stop 1, make r1"},
 		{name: "it has ended", task: newTask(1, 1, stopped, observed(taskstate.Shutdown)), want: "1: make r1"},

@@ -52,7 +52,7 @@ func TestATaskGetsNoNodeWhileAnotherOfItsSlotStops(t *testing.T) {
 	}, false: {
 		{name: "start-first", svc: svc(1, startsFirst), tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(2, 1, nowhere)}},
 		{name: "after the stop", svc: svc(1), tasks: []Task{newTask(1, 1, shutDown), newTask(2, 1, nowhere)}},
-		{name: "the node may never confirm the stop", svc: svc(1), nodes: nodes(full), tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(2, 1, nowhere)}},
+		{name: "the node may never confirm the stop", svc: svc(1), tasks: []Task{newTask(1, 1, stoppedJustNow, isStuck), newTask(2, 1, nowhere)}},
 		{name: "it has one already", svc: svc(1), tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(2, 1, on(2))}},
 	}} {
 		for _, tt := range all {
@@ -70,5 +70,21 @@ func TestAPlanWakesForTheEarliestRestart(t *testing.T) {
 		newTask(1, 1, hasFailed, observedAgo(1)), newTask(2, 2, hasFailed, observedAgo(4)), newTask(3, 3, hasFailed, observedAgo(2))}})
 	if got := r.Wake.Sub(epoch); got != time.Second {
 		t.Errorf("it wakes after %v, want 1s", got)
+	}
+}
+
+func registryIsAway(t *Task)        { t.RegistryUnreachable = true }
+func secondAttempt(t *Task)         { t.Memory = &modelv1.SlotMemory{Ends: 1} }
+func oneRestart(s *modelv1.Service) { s.Spec.Restart.MaxAttempts = 1 }
+
+func TestAnUnreachableRegistryUsesNoRestartAttempt(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "the registry is away", svc: svc(1, oneRestart), want: "1: make r1, stop 2",
+			tasks: []Task{newTask(2, 1, secondAttempt, isRejected, registryIsAway)}},
+		{name: "another rejection", svc: svc(1, oneRestart),
+			tasks: []Task{newTask(2, 1, secondAttempt, isRejected)}},
+	} {
+		checkHandover(t, tt)
 	}
 }

@@ -31,6 +31,7 @@ type Situation struct {
 	// leave its node. Nil means that each does.
 	Prospect func(task id.ID, revision uint64) Prospect
 	// Replaceable reports whether most nodes are healthy, and one of them takes the next task in the slot of a stuck task now.
+	// Nil means that it is so.
 	Replaceable func(task id.ID) bool
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.

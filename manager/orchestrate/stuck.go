@@ -19,7 +19,7 @@ func (p *planner) givesUp(t *Task) bool {
 	case t.WritesData, t.Observed == taskstate.Running && t.Run == 0:
 		return false
 	}
-	return p.Replaceable(t.ID)
+	return p.replaceable(t)
 }
 
 // evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy.
@@ -28,10 +28,12 @@ func (p *planner) evacuate(s *plannedSlot) {
 	if !t.Runs() || !t.Stuck || t.WritesData || p.global() {
 		return
 	}
-	if s.Successor.Placed() || p.Replaceable(t.ID) { // the successor can have taken the last room
+	if s.Successor.Placed() || p.replaceable(t) { // the successor can have taken the last room
 		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
 	}
 }
+
+func (p *planner) replaceable(t *Task) bool { return p.Replaceable == nil || p.Replaceable(t.ID) }
 
 // successorRole returns the role of a new task in a handover of s.
 func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {

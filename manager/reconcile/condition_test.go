@@ -52,7 +52,7 @@ func TestConditionReplacesTasksThatHaveNotStarted(t *testing.T) {
 }
 
 // The node does not stop its task, like a node without a container runtime.
-func TestUpdateSkipsNodeThatDoesNotStopTasks(t *testing.T) {
+func TestAnUpdateDoesNotWaitForANodeThatCannotStopTasks(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 6, nil)
 		f.settle(synctest.Wait)
@@ -64,13 +64,7 @@ func TestUpdateSkipsNodeThatDoesNotStopTasks(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		updated := func(t *store.Task) bool { return running(t) && t.Revision == 2 }
-		tc.wantTasks(4, "of the new revision", tc.tasks(1, updated))
-		tc.wantTasks(1, "still running on the node with a condition", tc.tasks(1, onNode(0, running)))
-
-		tc.setCondition(0, noRuntime) // the runtime works again, but the condition has not ended yet
-		f.up[0] = true
-		f.settle(synctest.Wait)
-		tc.wantTasks(6, "of the new revision after the node stops tasks again", tc.tasks(1, updated))
+		tc.wantTasks(6, "of the new revision", tc.tasks(1, updated))
 		tc.wantTasks(0, "on the node, whose condition has not ended", tc.tasks(1, onNode(0, running)))
 	})
 }

@@ -1,0 +1,99 @@
+package orchestrate
+
+import (
+	"testing"
+
+	"github.com/skep-project/skep/internal/id"
+)
+
+func isUnresponsive(t *Task)    { t.Unresponsive = true }
+func isStuck(t *Task)           { t.Unresponsive, t.Stuck = true, true }
+func programEnded(t *Task)      { t.ProgramEnded = true }
+func writesData(t *Task)        { t.WritesData = true }
+func evacuation(t *Task)        { t.Role, t.Node = roleOverlapping, nodeN(2) }
+func noOtherNode(s *Situation)  { s.Replaceable = func(id.ID) bool { return false } }
+func hasOtherNode(s *Situation) { s.Replaceable = func(id.ID) bool { return true } }
+
+func TestAStuckTaskIsLost(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "its program has ended", svc: svc(1), want: "1: make r1, stop 1", with: hasOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck, programEnded)}},
+		{name: "not before the time limit", svc: svc(1),
+			tasks: []Task{newTask(1, 1, isUnresponsive, programEnded)}},
+		{name: "not without another node", svc: svc(1), with: noOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck, programEnded)}},
+		{name: "nor before its start", svc: svc(1), with: noOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck, isPreparing)}},
+		{name: "its start hangs", svc: svc(1), want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, isStuck, isStarting)}},
+		{name: "its stop hangs", svc: svc(1), want: "1: make r1", with: noOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck, stoppedJustNow)}},
+		{name: "it belongs to a job", svc: svc(1, asJob), want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, isStuck, inRun)}},
+		{name: "a successor, also without another node", svc: svc(1, updating()), want: "1: stop 2", with: noOtherNode,
+			tasks: []Task{newTask(1, 1), newTask(2, 1, heldSuccessor, on(2), isStuck)}},
+		{name: "not in a global service", svc: svc(1, global),
+			tasks: []Task{newTask(1, 0, isStuck, programEnded), newTask(2, 0, on(2), isStuck), newTask(3, 0, on(3))}},
+		{name: "its node is down, so its data does not count", svc: svc(1), want: "1: make r1", nodes: nodes(down),
+			tasks: []Task{newTask(1, 1, isStuck, writesData, stoppedJustNow)}},
+	} {
+		checkHandover(t, tt)
+	}
+}
+
+func TestAStuckTaskWithDataIsReplacedOnlyAfterItsEnd(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "it runs", svc: svc(1),
+			tasks: []Task{newTask(1, 1, isStuck, writesData)}},
+		{name: "it may have started", svc: svc(1),
+			tasks: []Task{newTask(1, 1, isStuck, writesData, isStarting)}},
+		{name: "it may start", svc: svc(1), want: "1: stop 1",
+			tasks: []Task{newTask(1, 1, isStuck, writesData, isPreparing)}},
+		{name: "its stop hangs", svc: svc(1),
+			tasks: []Task{newTask(1, 1, isStuck, writesData, stoppedJustNow)}},
+		{name: "its program has ended", svc: svc(1), want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, isStuck, writesData, programEnded)}},
+		{name: "an exclusive one waits for its guard", svc: svc(1, exclusive), want: "1: stop 1",
+			tasks: []Task{newTask(1, 1, isStuck, writesData, programEnded, mayRun)}},
+	} {
+		checkHandover(t, tt)
+	}
+}
+
+func TestAStuckTaskServesUntilItsSuccessorDoes(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "all slots begin at once", svc: svc(2), want: "1: overlap r1; 2: overlap r1",
+			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 2, isStuck)}},
+		{name: "not without another node", svc: svc(1), with: noOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck)}},
+		{name: "the successor has taken the last room", svc: svc(1), with: noOtherNode,
+			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, evacuation, isStarting)}},
+		{name: "the successor runs", svc: svc(1), want: "1: take 2, stop 1",
+			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, evacuation)}},
+		{name: "the node has recovered", svc: svc(1), want: "1: stop 2",
+			tasks: []Task{newTask(1, 1), newTask(2, 1, evacuation, isStarting)}},
+		{name: "an update does not stop it", svc: svc(1, updating()),
+			tasks: []Task{newTask(1, 1, isUnresponsive), newTask(2, 1, heldSuccessor, on(2))}},
+		{name: "unless its program has ended", svc: svc(1, updating()), want: "1: stop 1",
+			tasks: []Task{newTask(1, 1, isUnresponsive, programEnded), newTask(2, 1, heldSuccessor, on(2))}},
+		{name: "a held successor makes room", svc: svc(1, updating()), want: "1: stop 2",
+			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, heldSuccessor, on(2))}},
+		{name: "no task stops for an unresponsive successor", svc: svc(1, updating()),
+			tasks: []Task{newTask(1, 1), newTask(2, 1, heldSuccessor, on(2), isUnresponsive)}},
+		{name: "an update begins with the other slots", svc: svc(2, updating()), want: "2: hold r2",
+			tasks: []Task{newTask(1, 1, isUnresponsive), newTask(2, 2, on(2))}},
+	} {
+		checkHandover(t, tt)
+	}
+}
+
+func TestTheNodeOfAStuckTaskIsTheLastChoice(t *testing.T) {
+	t.Parallel()
+	r := checkHandover(t, handoverCase{svc: svc(1), tasks: []Task{newTask(1, 1, isStuck)}, want: "1: overlap r1"})
+	if r.LastChoices[1][nodeN(1)] == 0 {
+		t.Errorf("last choices %v, want node 1", r.LastChoices)
+	}
+}
