@@ -301,7 +301,7 @@ func (c *checker) claims() {
 			c.require(slices.Contains(c.snap.Team(owner).GetSpec().GetStacks(), cl.GetKey()), "the stack %q belongs to team %s, which does not exist or has other stacks", cl.GetKey(), owner.Short())
 		case store.ClaimIssuerName, store.ClaimIssuerClient:
 			c.require(c.snap.Issuer(owner) != nil, "%q belongs to issuer %s, which does not exist", cl.GetKey(), owner.Short())
-		case store.ClaimAdmissionRules: // only its version matters
+		case store.ClaimAdmissionRules, store.ClaimUnpinned: // only the version matters
 		case store.ClaimUsedToken: // it outlives its owner
 		case store.ClaimPort:
 			c.require(c.publishes(owner, cl.GetKey()), "the port %s belongs to service %s, which does not exist or does not publish it", cl.GetKey(), owner.Short())

@@ -272,6 +272,7 @@ func (t *changeText) volume(a, b *modelv1.Volume, now *state) {
 	t.addIf(a == nil, "pinned to node %s", name)
 	t.addIf(a != nil && !bytes.Equal(a.GetNode(), b.GetNode()), "moved to node %s", name)
 	t.addIf(a != nil && b.GetRemoving() && !a.GetRemoving(), "to be removed")
+	t.addIf(b.GetConfirmed() && !a.GetConfirmed(), "confirmed for jobs")
 }
 
 func (t *changeText) member(a, b *modelv1.Member) {

@@ -92,7 +92,7 @@ func TestATeamWritesNoClaimOfTheClusterExceptItsUnpinnedNames(t *testing.T) {
 	for what, fn := range map[string]func(*Tx) error{
 		"a name of another team":      func(tx *Tx) error { return tx.MarkUnpinned("bank_logs") },
 		"a name outside of teams":     func(tx *Tx) error { return tx.MarkUnpinned("shopping") },
-		"the release of another mark": func(tx *Tx) error { return tx.Release(claimUnpinned, "bank_db", cluster) },
+		"the release of another mark": func(tx *Tx) error { return tx.Release(ClaimUnpinned, "bank_db", cluster) },
 		"a claim of another kind":     func(tx *Tx) error { return tx.Claim(ClaimNodeName, "shop_db", cluster) },
 	} {
 		if err := commitAs(s, "shop", fn); !errdefs.IsPermissionDenied(err) {
@@ -116,7 +116,7 @@ func TestAtTheLimitAnUnpinnedNameReplacesTheOldestOfItsTeam(t *testing.T) {
 			kept := []string{"bank_db", tt.other, last, extra}
 			for i := range MaxUnpinned - 2 {
 				volume := fmt.Sprint(tt.prefix, i)
-				must(t, s, opClaim(claimUnpinned, volume, asID(s.Snapshot().Cluster().GetId())))
+				must(t, s, opClaim(ClaimUnpinned, volume, asID(s.Snapshot().Cluster().GetId())))
 				kept = append(kept, volume)
 			}
 			markUnpinned(t, s, tt.caller, last, last) // a repetition needs no room

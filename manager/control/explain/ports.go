@@ -15,7 +15,12 @@ import (
 // keptPorts adds the published ports of a service that processes of hosts have.
 func (e *explainer) keptPorts(svc *modelv1.Service, tasks []*store.Task) {
 	ports := slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
+	withTasks := nodesWithNetworks(e.snap, tasks) // networks names those that do not answer
 	for _, node := range nodesToCheck(e.snap, svc, tasks) {
+		if text := e.silent[node]; text != "" && !slices.Contains(withTasks, node) {
+			name := svc.GetSpec().GetName()
+			e.add(rankDegraded, fmt.Sprintf("%s: its ports were not checked on node %s", name, e.nodeName(node)), "ctl explain "+name, text)
+		}
 		for _, text := range e.faults[node] {
 			kept, _ := hostfault.ParseKeptPort(text)
 			if slices.ContainsFunc(ports, func(p *modelv1.PublishedPort) bool { return withProtocol(portspec.Of(p)) == kept.Port }) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -171,7 +172,7 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("volume %s: without the option pin, %s will not pin the next volume, and a later task can start on a node without its data; "+
-		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
+		"restore the data first, then: %s", name, display.ServiceNames(services), phrase.ConfirmPinCommand(name))}
 }
 
 // waitingJobs returns the names of the jobs that wait for the pin of a volume.
@@ -190,7 +191,7 @@ func continuingJobWarnings(snap *store.Snapshot, name string, n *modelv1.Node) [
 	if len(jobs) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("volume %s: the runs of %s continue with the files on node %s; if the data is not there yet, scale to 0 until it is",
+	return []string{fmt.Sprintf("volume %s: the runs of %s continue with the files on node %s",
 		name, display.ServiceNames(jobs), display.NodeName(n))}
 }
 
@@ -202,6 +203,27 @@ func waitingJobWarnings(snap *store.Snapshot, name string) []string {
 	}
 	return []string{fmt.Sprintf("volume %s: the runs of %s wait for your next pin; restore the data first, then: %s",
 		name, display.ServiceNames(jobs), phrase.ConfirmPinCommand(name))}
+}
+
+// unpinnedWarnings returns a warning for each unpinned volume that the first slot of a job mounts.
+func unpinnedWarnings(snap *store.Snapshot, job *modelv1.Service) (warnings []string) {
+	if job.GetSpec().GetReplicatedJob() == nil {
+		return nil
+	}
+	for _, m := range snap.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate().GetContainer().GetMounts() {
+		name, err := placeholder.VolumeName(m, job, 1)
+		if err != nil || snap.UnpinnedAt(name) == 0 {
+			continue
+		}
+		effect := "this job runs, so that it can restore; it needs volume-opt=pin=true to find the node"
+		if slices.Contains(reconcile.AwaitedVolumes(snap, job), name) {
+			effect = "the runs of this job wait; restore the data first, then: " + phrase.ConfirmPinCommand(name)
+		} else if volumespec.IsPinned(m) || snap.VolumeByName(name) != nil {
+			effect = "this job runs, so that it can restore"
+		}
+		warnings = append(warnings, fmt.Sprintf("service %s: volume %s was unpinned, and can be empty: %s", job.GetSpec().GetName(), name, effect))
+	}
+	return warnings
 }
 
 // runningUserWarnings returns a warning if a ready node runs a task with v. An operator can have repeated the command for a lost node.

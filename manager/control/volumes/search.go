@@ -15,11 +15,13 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -64,7 +66,7 @@ func (s *Server) ChangeService(ctx context.Context, msg request.Message, prepare
 	})
 	snap := s.snapshot() // it shows which of the new pins have data, which decides the hints
 	if svc := snap.Service(a.Object); err == nil && revised && svc != nil {
-		aboutData = append(pinWarnings(snap, svc), aboutData...)
+		aboutData = slices.Concat(pinWarnings(snap, svc), unpinnedWarnings(snap, svc), aboutData)
 	}
 	return a, aboutData, err
 }
@@ -410,6 +412,10 @@ func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *c
 		return n, nil, nil
 	}
 	found, warnings, err := s.searchData(ctx, snap, newPins{msg.GetName(): {hasDevice: m.GetVolumeOptions()["device"] != ""}})
+	if jobs := waitingJobs(snap, msg.GetName()); err == nil && len(found) == 0 && len(jobs) > 0 {
+		err = rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s: no node that answers has data for the runs of %s", msg.GetName(), display.ServiceNames(jobs)),
+			"restore the data first, or start empty with: "+phrase.PinCommand(msg.GetName()))
+	}
 	if err != nil || len(found) == 0 {
 		return n, warnings, err
 	}

@@ -1,12 +1,14 @@
 package volumes_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -120,13 +122,87 @@ func TestOnlyANewJobThatCanRestoreGetsAnUnpinnedVolume(t *testing.T) {
 	}
 }
 
-func TestNoJobWaitsForAPinThatNeverHadData(t *testing.T) {
+func TestABackupOfTheSwarmIsValidAfterAnUnpin(t *testing.T) {
+	withJob(t, func(w searchWorld, _ *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		im := &backup.Image{Store: w.DB.Store()}
+		before := im.Check(w.Snapshot().Now())
+		w.unpin()
+		for _, problem := range im.Check(w.Snapshot().Now()) {
+			if !slices.Contains(before, problem) {
+				w.Errorf("new problem: %s", problem)
+			}
+		}
+	})
+}
+
+func TestThePrintedCommandPinsNoEmptyVolumeWhileTheDataIsAway(t *testing.T) {
 	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
 		job.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
 		w.Create(job)
-		w.Settle(swarmtest.Ends(taskstate.Rejected, "no such image"))
-		if got := w.unpin(); strings.Contains(got, "wait") || w.Snapshot().HasUnpinned() {
-			w.Errorf("unpin warns %q, and marks the name: %v; want no wait", got, w.Snapshot().HasUnpinned())
+		w.loseData()
+		delete(w.nodes, 3)
+		if err := w.createPin("self"); err == nil {
+			w.Error("an empty volume was pinned, want a refusal")
+		}
+		w.reportVolumes(1)
+		w.wantPlaces("pending")
+	})
+}
+
+func TestAJobThatIsOlderThanTheSecondUnpinWaits(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		w.unpin()
+		w.Create(pinnedService("postgres", "data")) // pins the old data again
+		w.Create(job)
+		w.loseData()
+	})
+}
+
+func TestAMarkWithoutJobsIsMentionedBeforeItStopsALaterBackup(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		said := w.unpin()
+		w.Create(pinnedService("postgres", "data"))
+		w.wantPin("data", "dev03")
+		job.Spec.Schedule = swarmtest.Nightly()
+		resp, err := w.CreateService(w.Ctx(), job)
+		w.restart()
+		w.wantPlaces("pending")
+		if said += strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(said, "wait") {
+			w.Errorf("warnings %q, %v; want one about the wait", said, err)
+		}
+	})
+}
+
+func TestAJobWaitsAfterTheUnpinOfAPinOnOlderData(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		postgres := plainService("data", 1)
+		postgres.Spec.Name = "postgres"
+		w.Task(91, w.Create(postgres), 1, 3, taskstate.Running)
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		delete(w.nodes, 3)
+		if err := w.Update("postgres", addPin); err != nil {
+			w.Fatal(err)
+		}
+		w.Create(job)
+		w.wantPlaces("pending")
+		w.unpin()
+		w.wantPlaces("pending")
+	})
+}
+
+func TestANewBackupJobWithAWritableMountIsWarned(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		w.unpin()
+		resp, err := w.CreateService(w.Ctx(), job)
+		w.wantPlaces("dev01")
+		if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, "unpinned") {
+			w.Errorf("warnings %q, %v; want that data was unpinned", got, err)
 		}
 	})
 }

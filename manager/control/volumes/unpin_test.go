@@ -39,7 +39,7 @@ func TestUnpinNamesTheServicesThatGetNoNewPin(t *testing.T) {
 		other.Spec.Name = "other"
 		w.Create(other)
 		got := w.unpin()
-		for _, want := range []string{"volume data: without the option pin, service db will not pin the next volume", "ctl volume create --opt pin=true --node NODE data"} {
+		for _, want := range []string{"volume data: without the option pin, service db will not pin the next volume", "ctl volume create --opt pin=true data"} {
 			if !strings.Contains(got, want) {
 				t.Errorf("warnings %q, want %q", got, want)
 			}

@@ -342,10 +342,8 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		if v == nil {
 			return nil
 		}
-		if v.GetUsed() {
-			if err := tx.MarkUnpinned(v.GetName()); err != nil {
-				return err
-			}
+		if err := tx.MarkUnpinned(v.GetName()); err != nil {
+			return err
 		}
 		resp.Warnings = []string{fmt.Sprintf("volume %s: its data stays on node %s; the next task can start on another node, with an empty volume", v.GetName(), volumeNode(tx.Snapshot, v))}
 		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), waitingJobWarnings(tx.Snapshot, v.GetName()),
