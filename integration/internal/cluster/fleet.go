@@ -48,7 +48,7 @@ type Fleet struct {
 	witness *Member // nil without one
 }
 
-// A Member is one host of the fleet. Only Dial is safe for concurrent use.
+// A Member is one host of the fleet. Only Dial, the queries that use it, and Request are safe for concurrent use.
 type Member struct {
 	*lab.Host
 	Manager bool

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // A Process is the program of a running container, found in the machine's process
@@ -19,6 +21,17 @@ type Process struct {
 	Host    string `json:"host"`
 	Pid     int    `json:"pid"` // on this machine
 }
+
+// Kill ends the program, and with it the other processes of its container. It needs no daemon and no shim.
+func (p Process) Kill() error {
+	if !runsProgram("/proc/" + strconv.Itoa(p.Pid)) {
+		return fmt.Errorf("kill the program of task %s: it has already ended", p.Task)
+	}
+	return syscall.Kill(p.Pid, syscall.SIGKILL)
+}
+
+// Runs reports whether a process is on the member's host.
+func (m *Member) Runs(p Process) bool { return p.Host == m.Name() }
 
 const markVariable = "SKEP_FLEET"
 
@@ -34,8 +47,12 @@ const program = "sleep 1000000"
 // Create creates a service of marked containers, with flags of "ctl service create", and
 // waits until they run.
 func (f *Fleet) Create(ctx context.Context, name, flags string) error {
+	return f.create(ctx, name, flags, program)
+}
+
+func (f *Fleet) create(ctx context.Context, name, flags, command string) error {
 	_, err := f.Members[0].Run(ctx, fmt.Sprintf("ctl service create --name %s --stop-grace-period 1s %s %s alpine %s",
-		name, f.Mark(), flags, program))
+		name, f.Mark(), flags, command))
 	return err
 }
 
@@ -46,12 +63,12 @@ func (f *Fleet) Processes() []Process {
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // fails only for a malformed pattern
 	for _, dir := range dirs {
 		pid, err := strconv.Atoi(filepath.Base(dir))
-		if err != nil {
+		if err != nil || !runsProgram(dir) {
 			continue
 		}
 		environ, err := os.ReadFile(filepath.Join(dir, "environ"))
-		if err != nil || !runsProgram(dir) {
-			continue // the process has ended, or is another one
+		if err != nil {
+			continue // the process has ended
 		}
 		if p, ok := parseMark(environ, f.Lab.Name()); ok {
 			p.Pid = pid
@@ -59,6 +76,11 @@ func (f *Fleet) Processes() []Process {
 		}
 	}
 	return all
+}
+
+// ProcessesOf returns the Processes of one service.
+func (f *Fleet) ProcessesOf(service string) []Process {
+	return slices.DeleteFunc(f.Processes(), func(p Process) bool { return p.Service != service })
 }
 
 // parseMark finds the mark of a lab in a process's environment.

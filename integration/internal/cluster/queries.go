@@ -53,6 +53,19 @@ func (m *Member) Tasks(ctx context.Context, service string) ([]*controlv1.TaskVi
 	return resp.GetTasks(), nil
 }
 
+// Explain returns the faults that "ctl explain" shows for a service, task or node on this member.
+func (m *Member) Explain(ctx context.Context, ref string) ([]*controlv1.Finding, error) {
+	cc, err := m.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer cc.Close()
+	ctx, stop := context.WithTimeout(ctx, 3*callTimeout) // the manager waits for nodes that do not answer
+	defer stop()
+	resp, err := controlv1.NewControlClient(cc).Explain(ctx, &controlv1.ExplainRequest{Ref: ref})
+	return resp.GetFindings(), err
+}
+
 // Leader returns the leader, as the first responding manager reports it.
 func (f *Fleet) Leader(ctx context.Context) (*Member, error) {
 	faults := []error{errors.New("no manager reports a leader")}

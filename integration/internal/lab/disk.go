@@ -107,11 +107,11 @@ func (h *Host) EmptyDisk() error {
 }
 
 // StallDisk blocks every write and sync to the host's disk, as on a disk that hangs,
-// until ReleaseDisk. Blocked processes cannot be killed.
+// until ReleaseDisk or the end of the host or lab. Blocked processes cannot be killed.
 func (h *Host) StallDisk() error {
 	err := h.ownDisk()
 	if err == nil && !h.stalled {
-		err = fsIoctl(h.stateDir(), fiFreeze)
+		err = h.withDiskFD(func(fd int) error { return unix.IoctlSetInt(fd, fiFreeze, 0) })
 	}
 	if err != nil {
 		return fmt.Errorf("lab: stall the disk of %s: %w", h.Name(), err)
@@ -142,7 +142,7 @@ func (h *Host) BreakDisk() error {
 	err := h.ownDisk()
 	if err == nil {
 		err = h.WhileFrozen(func() error {
-			return withDirFD(h.stateDir(), func(fd int) error { return unix.IoctlSetPointerInt(fd, extShutdown, goingNoLog) })
+			return h.withDiskFD(func(fd int) error { return unix.IoctlSetPointerInt(fd, extShutdown, goingNoLog) })
 		})
 	}
 	if err != nil {
@@ -212,9 +212,32 @@ func (h *Host) ownDisk() error {
 	return nil
 }
 
-// fsIoctl sends an ioctl request without an argument to the file system at dir.
-func fsIoctl(dir string, what uint) error {
-	return withDirFD(dir, func(fd int) error { return unix.IoctlSetInt(fd, what, 0) })
+// withDiskFD calls ask with a file descriptor on the host's own disk. It fails if that disk is not mounted, because
+// the request would then freeze or shut down the file system of the machine.
+func (h *Host) withDiskFD(ask func(fd int) error) error {
+	return withDirFD(h.stateDir(), func(fd int) error {
+		if err := checkLoopDevice(fd, filepath.Join(h.Dir(), diskImage)); err != nil {
+			return fmt.Errorf("%s is not on the host's own disk: %w", h.stateDir(), err)
+		}
+		return ask(fd)
+	})
+}
+
+// checkLoopDevice returns an error unless the file of fd is on a loop device that is stored in image.
+func checkLoopDevice(fd int, image string) error {
+	var s unix.Stat_t
+	if err := unix.Fstat(fd, &s); err != nil {
+		return err
+	}
+	backing, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/backing_file", unix.Major(s.Dev), unix.Minor(s.Dev)))
+	if err != nil {
+		return err
+	}
+	want, err := filepath.EvalSymlinks(image)
+	if got := strings.TrimSpace(string(backing)); err == nil && got != want {
+		err = fmt.Errorf("its loop device is stored in %s, want %s", got, want)
+	}
+	return err
 }
 
 // withDirFD opens the file system at dir and calls ask with the file descriptor.

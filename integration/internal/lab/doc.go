@@ -2,7 +2,7 @@
 // network faults and disk faults.
 //
 // Package cli/lab/hosts makes the hosts and their bridge. This package owns the faults of networks,
-// disks and clocks, and a registry on the bridge. It serves library/alpine, built from the machine's static busybox.
+// disks, clocks and the container runtime, and a registry on the bridge. It serves library/alpine, built from the machine's static busybox.
 // PushImages adds real programs: nginx and postgres, made from Debian packages, and redis.
 //
 // The package runs commands on hosts, causes faults and returns results. It needs root and Linux.

@@ -2,6 +2,8 @@ package lab
 
 import (
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -68,4 +70,16 @@ func FuzzVDSO(f *testing.F) {
 			t.Errorf("offset for the new code is %d, the vDSO has %d bytes", at, len(code))
 		}
 	})
+}
+
+func TestADirectoryOfTheMachineIsNotTheDiskOfAHost(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	image := filepath.Join(dir, diskImage)
+	if err := os.WriteFile(image, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := withDirFD(dir, func(fd int) error { return checkLoopDevice(fd, image) }); err == nil {
+		t.Errorf("%s counts as a mount of %s, want an error", dir, image)
+	}
 }

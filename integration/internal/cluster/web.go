@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"time"
+)
+
+const (
+	// webPort is the port of the web server, in its containers and on all nodes.
+	webPort = 8080
+	// webPage is a file in /etc that the web server returns.
+	webPage = "/group"
+	// requestLimit is the time after which a request has failed.
+	requestLimit = 3 * time.Second
+)
+
+// CreateWeb is like Create, but the containers also run a web server, which ends with their program and writes to no
+// disk. All nodes publish its port, so a fleet can have one such service.
+func (f *Fleet) CreateWeb(ctx context.Context, name, flags string) error {
+	if _, err := f.Members[0].Run(ctx, "ctl network create "+name); err != nil {
+		return err
+	}
+	return f.create(ctx, name, fmt.Sprintf("--network %s --publish %d:%[2]d %s", name, webPort, flags),
+		fmt.Sprintf("sh -c 'httpd -p 0.0.0.0:%d -h /etc && exec %s'", webPort, program))
+}
+
+// WebHealthCheck returns the flags of CreateWeb for a health check that asks the web server.
+func WebHealthCheck() string {
+	return fmt.Sprintf("--health-cmd 'wget -qO /dev/null http://127.0.0.1:%d%s' --health-interval 3s --health-timeout 3s", webPort, webPage)
+}
+
+// Request sends a request to the service of CreateWeb through the member, on a new connection.
+func (m *Member) Request(ctx context.Context) error {
+	url := "http://" + netip.AddrPortFrom(m.Address(), webPort).String() + webPage
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: requestLimit}
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("get %s: status %s", url, resp.Status)
+	}
+	_, err = io.Copy(io.Discard, resp.Body)
+	return err
+}
+
+// RequestEach sends count requests through each member, and returns the first error.
+func RequestEach(ctx context.Context, through []*Member, count int) error {
+	for _, m := range through {
+		for range count {
+			if err := m.Request(ctx); err != nil {
+				return fmt.Errorf("request through %s: %w", m.Name(), err)
+			}
+		}
+	}
+	return nil
+}
