@@ -15,10 +15,11 @@ import (
 // A line is one entry of a history. Exactly one field is set. Times are nanoseconds since
 // the start of the history, by a monotonic clock.
 type line struct {
-	Op    *op           `json:"op,omitempty"`
-	Ran   *containerRun `json:"ran,omitempty"`
-	Touch *hostFault    `json:"touch,omitempty"`
-	End   *end          `json:"end,omitempty"`
+	Op     *op            `json:"op,omitempty"`
+	Ran    *containerRun  `json:"ran,omitempty"`
+	Touch  *hostFault     `json:"touch,omitempty"`
+	Failed *failedRequest `json:"failed,omitempty"`
+	End    *end           `json:"end,omitempty"`
 }
 
 // An op is one operation of a client on a register, which is a label of a node.
@@ -55,6 +56,14 @@ type hostFault struct {
 	To    int64  `json:"to"`
 }
 
+// A failedRequest is a request to the web service that got no answer.
+type failedRequest struct {
+	Host  string `json:"host"` // the host whose published port was used
+	At    int64  `json:"at"`
+	Error string `json:"error"`
+	Cause string `json:"cause,omitempty"` // the last answer of "ctl explain"; "" is "no fault found"
+}
+
 // An end closes a history. Later events are not recorded.
 type end struct {
 	At int64 `json:"at"`
@@ -73,10 +82,11 @@ type recorder struct {
 
 // A history contains all recorded entries.
 type history struct {
-	ops        []op
-	containers []containerRun
-	hostFaults []hostFault
-	ended      int64
+	ops            []op
+	containers     []containerRun
+	hostFaults     []hostFault
+	failedRequests []failedRequest
+	ended          int64
 }
 
 func record(path string) (*recorder, error) {
@@ -117,6 +127,8 @@ func (h *history) add(l line) {
 		h.containers = append(h.containers, *l.Ran)
 	case l.Touch != nil:
 		h.hostFaults = append(h.hostFaults, *l.Touch)
+	case l.Failed != nil:
+		h.failedRequests = append(h.failedRequests, *l.Failed)
 	case l.End != nil:
 		h.ended = l.End.At
 	}

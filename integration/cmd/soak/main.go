@@ -6,6 +6,7 @@
 // three write to one history. At the end, and later again if needed, soak checks that
 // history. Porcupine checks that the reads and writes are linearizable. Another check
 // finds two containers of one slot, or an ended container, that no fault explains.
+// A third finds requests to a service that keep failing while "ctl explain" finds no fault.
 // Whenever the nemesis pauses, the swarm must recover completely.
 package main
 
@@ -88,6 +89,7 @@ func verdict(h history, only, dir string) error {
 	for _, f := range filterFaults(allFaults(), only) {
 		fmt.Printf("%3d × %s\n", counts[f.name], f.name)
 	}
-	fmt.Printf("soak: checking %d operations, %d containers, %d faults on hosts\n", len(h.ops), len(h.containers), len(h.hostFaults))
-	return errors.Join(checkRegisters(h, filepath.Join(dir, "registers.html")), checkSlots(h))
+	fmt.Printf("soak: checking %d operations, %d containers, %d failed requests, %d faults on hosts\n",
+		len(h.ops), len(h.containers), len(h.failedRequests), len(h.hostFaults))
+	return errors.Join(checkRegisters(h, filepath.Join(dir, "registers.html")), checkSlots(h), checkRequests(h))
 }

@@ -21,11 +21,11 @@ import (
 const recoveryTimeout = 90 * time.Second
 
 // services maps each service to its number of containers; 0 means one on each node.
-var services = map[string]int{"some": 6, "each": 0}
+var services = map[string]int{"some": 6, "each": 0, webService: 3}
 
 // waitRecovered waits until the swarm has recovered. Every manager must report every node as
 // ready, all managers must report the same tasks, and these must match the running
-// containers.
+// containers. The web service must answer through every host.
 func waitRecovered(ctx context.Context, f *cluster.Fleet) error {
 	if err := f.AwaitReady(ctx, recoveryTimeout); err != nil {
 		return err
@@ -39,7 +39,7 @@ func waitRecovered(ctx context.Context, f *cluster.Fleet) error {
 				return err
 			}
 		}
-		return nil
+		return cluster.RequestEach(ctx, f.Members, 2*services[webService])
 	})
 }
 

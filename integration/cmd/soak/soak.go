@@ -33,7 +33,11 @@ func soak(ctx context.Context, c config) (h history, err error) {
 		if replicas == 0 {
 			how = "--mode global"
 		}
-		if err := f.Create(ctx, name, how); err != nil {
+		create := f.Create
+		if name == webService {
+			create = f.CreateWeb
+		}
+		if err := create(ctx, name, how); err != nil {
 			return h, err
 		}
 	}
@@ -54,6 +58,7 @@ func runFaults(ctx context.Context, c config, f *cluster.Fleet, r *recorder) err
 	run, stop := context.WithCancel(ctx)
 	all.Go(func() { users.run(run, 2*c.managers, c.seed) })
 	all.Go(func() { (&watcher{fleet: f, record: r}).run(run) })
+	all.Go(func() { (&webClient{fleet: f, record: r}).run(run) })
 	began := time.Now()
 	n := &nemesis{
 		Fleet: f, record: r, rng: rand.New(rand.NewPCG(c.seed, 0)),
