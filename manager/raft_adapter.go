@@ -209,6 +209,8 @@ func (a raftAdapter) Term() uint64 {
 // InContact reports whether this manager is in contact with the quorum.
 func (a raftAdapter) InContact() bool { return a.raft.Status().InContact }
 
+func (a raftAdapter) LeftBehind() bool { return a.raft.Status().LeftBehind }
+
 // StaleOK returns nil while this manager may answer stale reads.
 func (a raftAdapter) StaleOK(context.Context) error {
 	f := a.Freshness()

@@ -85,18 +85,15 @@ func (w *Worker) unacknowledge() {
 	w.reportUnacknowledged()
 }
 
-// reportUnacknowledged reports every state without an acknowledgement.
+// reportUnacknowledged reports every state without an acknowledgement. It holds the lock, so that no newer state is reported
+// before.
 func (w *Worker) reportUnacknowledged() {
 	w.mu.Lock()
-	due := make(map[id.ID]*modelv1.TaskStatus)
+	defer w.mu.Unlock()
 	for t, a := range w.tasks {
 		if a.status != nil && !a.acked {
-			due[t] = a.status
+			w.cfg.Report(t, a.status)
 		}
-	}
-	w.mu.Unlock()
-	for t, status := range due {
-		w.cfg.Report(t, status)
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 const (
 	watchdogTick = time.Second
 	// exitPatience is the time in which a runtime that works reports the end of a program.
-	exitPatience = 2 * time.Second
+	exitPatience = time.Second
 	// faultPatience is the time after which the worker reports a fault, and stops containers without the runtime.
 	faultPatience = 15 * time.Second
 	// stuckAfter is the time after which the managers may replace a task.
@@ -84,45 +84,45 @@ type watchdog struct {
 
 // watchTasks runs the watchdog until ctx ends.
 func (w *Worker) watchTasks(ctx context.Context) {
-	d := watchdog{Worker: w}
+	wd := watchdog{Worker: w}
 	for sleep(ctx, watchdogTick) {
-		node := d.nodeFault()
-		d.publish(ctx, node.cause == sickness.Disk, d.checkTasks(node))
+		node := wd.nodeFault()
+		wd.publish(ctx, node.cause == sickness.Disk, wd.checkTasks(node))
 	}
 }
 
 // nodeFault returns the fault that all tasks have. It also commits the queued states: after a reboot without a runtime, only
 // the journal shows which programs have run.
-func (d *watchdog) nodeFault() fault {
-	writing, next := d.journal.progress()
-	if next != nil && d.journal.Failure() == nil {
-		d.journal.commitSoon(next, d.committed)
+func (wd *watchdog) nodeFault() fault {
+	writing, next := wd.journal.progress()
+	if next != nil && wd.journal.Failure() == nil {
+		wd.journal.commitSoon(next, wd.committed)
 	}
-	d.writeClock.set(writing != nil && writing == d.writing)
-	d.writeClock.tick()
-	d.writing = writing
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.runtimeClock.tick(); d.writeClock.elapsed >= faultPatience {
-		return fault{sickness.Disk, max(d.writeClock.elapsed, d.runtimeClock.elapsed)}
+	wd.writeClock.set(writing != nil && writing == wd.writing)
+	wd.writeClock.tick()
+	wd.writing = writing
+	wd.mu.Lock()
+	defer wd.mu.Unlock()
+	if wd.runtimeClock.tick(); wd.writeClock.elapsed >= faultPatience {
+		return fault{sickness.Disk, max(wd.writeClock.elapsed, wd.runtimeClock.elapsed)}
 	}
-	return fault{d.runtimeFault, d.runtimeClock.elapsed}
+	return fault{wd.runtimeFault, wd.runtimeClock.elapsed}
 }
 
 // checkTasks advances the clocks of all tasks, and returns those that are unresponsive.
-func (d *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
-	d.mu.Lock()
-	runners := maps.Clone(d.runners)
-	d.mu.Unlock()
+func (wd *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
+	wd.mu.Lock()
+	runners := maps.Clone(wd.runners)
+	wd.mu.Unlock()
 	slow := make(map[id.ID]bool)
 	for t, r := range runners {
-		desired, assigned := d.Desired(t)
-		if status, _ := d.status(t); !assigned || taskstate.Terminal(status.GetState()) {
+		desired, assigned := wd.Desired(t)
+		if status, _ := wd.status(t); !assigned || taskstate.Terminal(status.GetState()) {
 			continue
 		}
 		progress := r.runner.Progress()
-		clocks, unwanted := d.tickTask(r, progress), desired > taskstate.Complete && progress.Stopping
-		u := clocks.judge(node, unwanted, d.sinceProgress)
+		clocks, unwanted := wd.tickTask(r, progress), desired > taskstate.Complete && progress.Stopping
+		u := clocks.judge(node, unwanted, wd.sinceProgress)
 		if clocks.step.elapsed >= slowStep && !u.GetStuck() {
 			slow[t] = true
 		}
@@ -130,24 +130,24 @@ func (d *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
 			r.forceStop()
 		}
 		if clocks.step.runs {
-			delete(d.slowSteps, t)
+			delete(wd.slowSteps, t)
 		}
 		if u != nil {
 			u.Task = t.Bytes()
 			found = append(found, u)
 		}
 	}
-	if d.sinceProgress += watchdogTick; len(d.slowSteps) > 0 {
-		d.sinceProgress = 0
+	if wd.sinceProgress += watchdogTick; len(wd.slowSteps) > 0 {
+		wd.sinceProgress = 0
 	}
-	d.slowSteps = slow
+	wd.slowSteps = slow
 	return found
 }
 
-func (d *watchdog) tickTask(r *running, progress task.Progress) taskClocks {
+func (wd *watchdog) tickTask(r *running, progress task.Progress) taskClocks {
 	ended, grace := progress.Launched && !r.controller.HasProcesses(), r.spec.StopGrace()
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	wd.mu.Lock()
+	defer wd.mu.Unlock()
 	c := &r.clocks
 	c.ended.set(ended)
 	c.stop.set(progress.Stopping)
@@ -176,19 +176,20 @@ func (c taskClocks) judge(node fault, unwanted bool, sinceProgress time.Duration
 }
 
 // publish passes on a changed result.
-func (d *watchdog) publish(ctx context.Context, diskHangs bool, found []*modelv1.UnresponsiveTask) {
+func (wd *watchdog) publish(ctx context.Context, diskHangs bool, found []*modelv1.UnresponsiveTask) {
 	slices.SortFunc(found, func(a, b *modelv1.UnresponsiveTask) int { return bytes.Compare(a.GetTask(), b.GetTask()) })
-	if diskHangs == d.diskHangs && slices.EqualFunc(found, d.reported, func(a, b *modelv1.UnresponsiveTask) bool { return proto.Equal(a, b) }) {
+	if diskHangs == wd.diskHangs && slices.EqualFunc(found, wd.reported, func(a, b *modelv1.UnresponsiveTask) bool { return proto.Equal(a, b) }) {
 		return
 	}
 	isStuck := (*modelv1.UnresponsiveTask).GetStuck
-	if i := slices.IndexFunc(found, isStuck); i >= 0 && !slices.ContainsFunc(d.reported, isStuck) {
-		d.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "tasks are stuck on this node, the managers may replace them",
+	if i := slices.IndexFunc(found, isStuck); i >= 0 && !slices.ContainsFunc(wd.reported, isStuck) {
+		wd.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "tasks are stuck on this node, the managers may replace them",
 			slog.String("cause", sickness.Describe(found[i].GetCause()).Text))
 	}
-	d.diskHangs, d.reported = diskHangs, found
-	if d.cfg.OnUnresponsive != nil {
-		d.cfg.OnUnresponsive(diskHangs, found)
+	wd.diskHangs, wd.reported = diskHangs, found
+	notify(wd.sweep) // the next list shows whether a shim is the cause
+	if wd.cfg.OnUnresponsive != nil {
+		wd.cfg.OnUnresponsive(diskHangs, found)
 	}
 }
 

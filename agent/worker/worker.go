@@ -218,19 +218,31 @@ func (w *Worker) restore(c contents) error {
 // When it returns, only the containers are still running.
 func (w *Worker) Run(ctx context.Context) error {
 	defer close(w.events.ended)
-	w.adopt(ctx)
-	w.reportUnacknowledged()
 	var all sync.WaitGroup
 	defer all.Wait()
+	w.resume(ctx, &all)
+	all.Go(func() { w.watchTasks(ctx) })
+	w.adopt(ctx)
+	w.reportUnacknowledged()
 	all.Go(func() { w.sweepLoop(ctx) })
 	all.Go(func() { w.journalNetworks(ctx) })
-	all.Go(func() { w.watchTasks(ctx) })
 	for {
 		w.sync(ctx, &all)
 		select {
 		case <-ctx.Done():
 			return nil // closing the journal writes the queue
 		case <-w.wake:
+		}
+	}
+}
+
+// resume starts the runners of the tasks that ran. Their programs can have ended, and a sick runtime delays adopt.
+func (w *Worker) resume(ctx context.Context, all *sync.WaitGroup) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for t, a := range w.tasks {
+		if a.status.GetState() == taskstate.Running && !w.hostStops {
+			w.start(ctx, all, t, a, false)
 		}
 	}
 }

@@ -55,6 +55,13 @@ func OfNode(s *modelv1.NodeStatus) (first modelv1.UnresponsiveTask_Cause) {
 	return first
 }
 
+// Conditions returns the conditions of a node without the one that only follows from a hung disk.
+func Conditions(s *modelv1.NodeStatus) []*modelv1.NodeCondition {
+	return slices.DeleteFunc(slices.Clone(s.GetConditions()), func(c *modelv1.NodeCondition) bool {
+		return c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND && OfNode(s) == Disk
+	})
+}
+
 // A Description explains a cause to people.
 type Description struct {
 	// Name is one word, for metrics. Text is a clause without a subject: "has a disk that does not answer".

@@ -32,6 +32,8 @@ type Status struct {
 	// InContact is true while this member is in contact with the quorum (see "Quorum
 	// contact" in ordering-rules.md).
 	InContact bool
+	// LeftBehind is true while the disk of this follower hangs, and the group has committed without it.
+	LeftBehind bool
 	// Progress is the replication progress of each member. Only the leader sets it.
 	Progress map[uint64]Progress
 	// Reachable reports for each member whether it sent a message within an election
@@ -84,7 +86,7 @@ func (c *Core) Status() Status {
 		RaftID: c.cfg.RaftID, Term: c.term, Leader: c.lead, Leading: c.state == raft.StateLeader,
 		Committed: c.commit, Applied: c.applied,
 		Voters: sorted(c.conf.GetVoters()), Learners: sorted(c.conf.GetLearners()),
-		InContact: c.InContact(), Reachable: map[uint64]bool{},
+		InContact: c.InContact(), LeftBehind: c.leftBehind(), Reachable: map[uint64]bool{},
 		Waiting: len(c.queue.waiting), Elections: c.election.campaigns,
 	}
 	s.LeaderReady = c.leaderReady()
@@ -113,12 +115,12 @@ func (c *Core) Status() Status {
 // A statusDigest holds the parts of the status that can change without Output.StatusChanged and must be
 // published immediately. Other parts can wait for publishTicks.
 type statusDigest struct {
-	contact, leaderReady bool
-	reachable            int // number of reachable members
+	contact, leaderReady, leftBehind bool
+	reachable                        int // number of reachable members
 }
 
 func (c *Core) digest() statusDigest {
-	g := statusDigest{contact: c.InContact(), leaderReady: c.leaderReady()}
+	g := statusDigest{contact: c.InContact(), leaderReady: c.leaderReady(), leftBehind: c.leftBehind()}
 	for _, members := range [...][]uint64{c.conf.GetVoters(), c.conf.GetLearners()} {
 		for _, p := range members {
 			if c.reachable(p) {
@@ -127,6 +129,14 @@ func (c *Core) digest() statusDigest {
 		}
 	}
 	return g
+}
+
+// leftBehindTimeouts is the number of election timeouts for Status.LeftBehind, 1.8 s with the default timing.
+const leftBehindTimeouts = 3
+
+func (c *Core) leftBehind() bool {
+	hangs := c.stalled() && c.now-c.appends[0].since >= leftBehindTimeouts*uint64(c.cfg.ElectionTicks)
+	return hangs && c.state != raft.StateLeader && c.commit > c.applied
 }
 
 func (c *Core) leaderReady() bool {

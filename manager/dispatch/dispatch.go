@@ -22,11 +22,13 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -69,6 +71,8 @@ type Raft interface {
 	TransferLeadership(ctx context.Context, why string) error
 	// InContact reports whether this manager is in contact with the quorum.
 	InContact() bool
+	// LeftBehind reports whether the disk of this manager hangs, and the others commit without it.
+	LeftBehind() bool
 }
 
 // A Server serves the sessions of one manager.
@@ -105,12 +109,29 @@ func (s *Server) Run(ctx context.Context) error {
 	g.Go(func() error { return s.updateManagerList(ctx) })
 	g.Go(func() error { return s.runUplink(ctx) })
 	g.Go(func() error { return s.networks.Run(ctx) })
+	g.Go(func() error { return s.watchDisk(ctx) })
 	<-ctx.Done()
 	s.sessions.close("this manager stops")
 	if err := g.Wait(); err != nil && !errors.Is(err, context.Canceled) {
 		return err
 	}
 	return nil
+}
+
+// diskPoll is how often watchDisk looks.
+const diskPoll = 500 * time.Millisecond
+
+const hungDisk = "the disk of this manager does not answer"
+
+// watchDisk sends the agents to other managers while this one is left behind. It would confirm their heartbeats, but send them
+// no change.
+func (s *Server) watchDisk(ctx context.Context) error {
+	for wait.Sleep(ctx, diskPoll) {
+		if s.cfg.Raft.LeftBehind() {
+			s.sessions.endAll(hungDisk)
+		}
+	}
+	return ctx.Err()
 }
 
 // Lead runs the leases and commits the nodes' reports until ctx ends. It runs on the

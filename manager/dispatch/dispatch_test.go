@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -109,12 +110,13 @@ func (r *replica) service() {
 
 // fakeRaft implements Raft for one manager.
 type fakeRaft struct {
-	self    bool
-	leader  id.ID
-	term    uint64
-	dial    func() (*grpc.ClientConn, error)
-	barrier func(context.Context) error // nil: the barrier succeeds
-	changed chan struct{}
+	leftBehind atomic.Bool
+	self       bool
+	leader     id.ID
+	term       uint64
+	dial       func() (*grpc.ClientConn, error)
+	barrier    func(context.Context) error // nil: the barrier succeeds
+	changed    chan struct{}
 }
 
 func (f *fakeRaft) Leader() (bool, id.ID, <-chan struct{}) { return f.self, f.leader, f.changed }
@@ -129,7 +131,9 @@ func (f *fakeRaft) Barrier(ctx context.Context) error {
 	return f.barrier(ctx)
 }
 func (f *fakeRaft) InContact() bool { return true }
-func (f *fakeRaft) Term() uint64    { return f.term }
+
+func (f *fakeRaft) LeftBehind() bool { return f.leftBehind.Load() }
+func (f *fakeRaft) Term() uint64     { return f.term }
 
 // manager is a Server with an in-memory connection. Its callers name their own identity.
 type manager struct {

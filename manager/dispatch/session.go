@@ -205,6 +205,9 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 // It returns an error message for the agent if that fails, or if the agent has applied a
 // newer index.
 func (s *Server) catchUp(ctx context.Context, open *dispatchv1.Open) *dispatchv1.SessionEnd {
+	if s.cfg.Raft.LeftBehind() {
+		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND, Message: hungDisk}
+	}
 	ctx, stop := context.WithTimeout(ctx, catchUpTimeout)
 	defer stop()
 	if err := s.cfg.Raft.Barrier(ctx); err != nil {

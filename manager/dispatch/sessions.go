@@ -354,3 +354,12 @@ func (s *sessions) close(why string) {
 		a.session.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
 	}
 }
+
+// endAll asks all agents to connect to another manager, because this one is behind.
+func (s *sessions) endAll(why string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sess := range s.byNode {
+		sess.end(dispatchv1.SessionEnd_REASON_BEHIND, why)
+	}
+}

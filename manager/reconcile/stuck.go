@@ -28,7 +28,7 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 		return
 	}
 	u := sickness.OfTask(f.sick, t.ID)
-	endedWithHost := u.GetProgramEnded() && t.ObservedAt < f.rebooted
+	endedWithHost := u.GetProgramEnded() && t.ObservedAt < f.rebooted && u.GetCause() != sickness.Container // else the runtime will report
 	// Conditions also come from older agents, and below feature level 5.
 	unstarted, unstopped := t.Observed < taskstate.Starting, f.sick != nil && t.Desired > taskstate.Running
 	planned.Stuck = u.GetStuck() || endedWithHost || f.startsNothing() && (unstarted || unstopped)

@@ -51,36 +51,36 @@ func (r *runtime) ProbeWrite(ctx context.Context) error { return r.host.answer(c
 // hanging is a controller whose calls can hang.
 type hanging struct{ *controller }
 
-func (c hanging) call(ctx context.Context, calls Calls, call func(context.Context) error) error {
-	if err := c.host.answer(ctx, Reads|Writes|calls); err != nil {
+func (h hanging) call(ctx context.Context, calls Calls, call func(context.Context) error) error {
+	if err := h.host.answer(ctx, Reads|Writes|calls); err != nil {
 		return err
 	}
 	return call(ctx)
 }
 
-func (c hanging) Prepare(ctx context.Context) error { return c.call(ctx, 0, c.controller.Prepare) }
+func (h hanging) Prepare(ctx context.Context) error { return h.call(ctx, 0, h.controller.Prepare) }
 
-func (c hanging) PrepareHeld(ctx context.Context) error {
-	return c.call(ctx, 0, c.controller.PrepareHeld)
+func (h hanging) PrepareHeld(ctx context.Context) error {
+	return h.call(ctx, 0, h.controller.PrepareHeld)
 }
 
-func (c hanging) Start(ctx context.Context) error {
-	if err := c.call(ctx, Shims|Starts, c.controller.Start); err != nil {
+func (h hanging) Start(ctx context.Context) error {
+	if err := h.call(ctx, Shims|Starts, h.controller.Start); err != nil {
 		return err
 	}
-	return c.host.answer(ctx, Started)
+	return h.host.answer(ctx, Started)
 }
 
-func (c hanging) Wait(ctx context.Context) (exec.Exit, error) {
-	exit, err := c.controller.Wait(ctx)
-	return exit, c.call(ctx, Shims|Exits, func(context.Context) error { return err })
+func (h hanging) Wait(ctx context.Context) (exec.Exit, error) {
+	exit, err := h.controller.Wait(ctx)
+	return exit, h.call(ctx, Shims|Exits, func(context.Context) error { return err })
 }
 
-func (c hanging) Shutdown(ctx context.Context) error {
-	return c.call(ctx, Shims|Stops, c.controller.Shutdown)
+func (h hanging) Shutdown(ctx context.Context) error {
+	return h.call(ctx, Shims|Stops, h.controller.Shutdown)
 }
 
-func (c hanging) Remove(ctx context.Context) error { return c.call(ctx, Shims, c.controller.Remove) }
+func (h hanging) Remove(ctx context.Context) error { return h.call(ctx, Shims, h.controller.Remove) }
 
 func (c *controller) HasProcesses() bool {
 	c.host.mu.Lock()

@@ -41,7 +41,7 @@ func Faults(s *state.Swarm, n *state.Node) (faults []Fault) {
 	if formatter.NodeState(n.GetNode()) == "Pending" || formatter.AwaitsRenewal(n.GetNode()) {
 		add("Approval", "waits for approval", "%s waits for an operator to accept it.", "ctl node accept "+n.Ref)
 	}
-	for _, c := range n.Status().GetConditions() {
+	for _, c := range sickness.Conditions(n.Status()) {
 		name := formatter.NodeConditionNames(&modelv1.Node{Status: &modelv1.NodeStatus{Conditions: []*modelv1.NodeCondition{c}}})
 		part, known := conditionParts[c.GetType()]
 		if !known {

@@ -47,6 +47,7 @@ func TestASickHostIsNoWorseThanADeadOne(t *testing.T) {
 	}{
 		{"a dead replica on a frozen worker is replaced", setup{replicas: 3, flags: healthCheck}, deadOnFrozenDisk},
 		{"a dead replica on a frozen leader is replaced", setup{replicas: 3, leader: true}, deadOnFrozenDisk},
+		{"a dead replica on a frozen follower is replaced", setup{replicas: 3, follower: true}, deadOnFrozenDisk},
 		{"a single replica serves until it is replaced", setup{replicas: 1, flags: healthCheck}, servingOnFrozenDisk},
 		{"a single replica serves during a drain", setup{replicas: 1, flags: healthCheck}, drainOfFrozenDisk},
 		{"a drain before the fault is known has a short gap", setup{replicas: 1}, earlyDrain},
@@ -141,7 +142,7 @@ func restartWithStoppedShim(s *swarm) {
 func replacedWithStoppedShim(s *swarm) {
 	killed := time.Now()
 	checkRequests := s.sendRequests(withdrawLimit)
-	s.reported(killed, tasksUnresponsive, "task") // first, because the fault ends with its task
+	s.reported(killed, tasksUnresponsive, "shim") // first, because the fault ends with its task
 	s.replaced(killed, replaceLimit)
 	checkRequests()
 	s.must(s.sick.ContinueShim(s.Context(), s.program.Task))

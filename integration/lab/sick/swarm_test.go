@@ -27,6 +27,7 @@ const (
 // A setup describes a swarm before its fault.
 type setup struct {
 	leader   bool   // all hosts are managers, and the leader gets the fault; otherwise one of two workers does
+	follower bool   // as leader, but another manager gets the fault
 	replicas int    // of the service web
 	flags    string // of that service
 }
@@ -47,7 +48,7 @@ var starting = make(chan struct{}, 1)
 func newSwarm(t *testing.T, c setup) *swarm {
 	t.Helper()
 	config := cluster.Config{Ctl: fixture.Ctl(t), Managers: 1, Workers: 2, DiskBytes: 1 << 30}
-	if c.leader {
+	if c.leader || c.follower {
 		config.Managers, config.Workers = 3, 0
 	}
 	starting <- struct{}{}
@@ -63,9 +64,12 @@ func newSwarm(t *testing.T, c setup) *swarm {
 		}
 		s.must(f.Close()) // also thaws the disks
 	})
-	if c.leader {
+	if c.leader || c.follower {
 		s.sick, err = f.Leader(t.Context())
 		s.must(err)
+	}
+	if c.follower {
+		s.sick = f.Others(s.sick)[0]
 	}
 	s.manager = f.Others(s.sick)[0]
 	s.createWeb()

@@ -169,7 +169,7 @@ func (e *explainer) leaseLeft(status *modelv1.NodeStatus) string {
 // conditions adds the conditions that keep new tasks from a node.
 func (e *explainer) conditions(n *modelv1.Node) {
 	name := display.NodeName(n)
-	for _, c := range n.GetStatus().GetConditions() {
+	for _, c := range sickness.Conditions(n.GetStatus()) {
 		text, _ := schedule.ConditionText(c.GetType())
 		command, more := daemonLog, []string{onMachine}
 		if cause := sickness.OfCondition(c); cause != 0 {

@@ -18,8 +18,8 @@ func (e *explainer) keptPorts(svc *modelv1.Service, tasks []*store.Task) {
 	withTasks := nodesWithNetworks(e.snap, tasks) // networks names those that do not answer
 	for _, node := range nodesToCheck(e.snap, svc, tasks) {
 		if text := e.silent[node]; text != "" && !slices.Contains(withTasks, node) {
-			name := svc.GetSpec().GetName()
-			e.add(rankDegraded, fmt.Sprintf("%s: its ports were not checked on node %s", name, e.nodeName(node)), "ctl explain "+name, text)
+			service := svc.GetSpec().GetName()
+			e.add(rankDegraded, fmt.Sprintf("%s: its ports were not checked on node %s", service, e.nodeName(node)), "ctl explain "+service, text)
 		}
 		for _, text := range e.faults[node] {
 			kept, _ := hostfault.ParseKeptPort(text)

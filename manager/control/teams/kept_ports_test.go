@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
@@ -44,6 +45,26 @@ func TestATeamLearnsThatAHostHasItsPortButNotWhichProcess(t *testing.T) {
 		resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "shop_web"})
 		if f := resp.GetFindings(); len(f) != 1 || f[0].GetCause() != want {
 			w.Errorf("an admin got %v, %v; want only %q", resp, err, want)
+		}
+	})
+}
+
+func TestATeamLearnsOnWhichNodeItsPortsWereNotChecked(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.SetCallNode(func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
+			if node == swarmtest.Num(1) {
+				return errdefs.ErrFailedPrecondition
+			}
+			return nil
+		})
+		w.must(w.team("shop", `allow: "port=8080"`))
+		w.must(w.service(w.as("shop"), "shop_web", onWorkers, "spec {ports {published: 8080 target: 80}}"))
+		w.run()
+		const want = "shop_web: its ports were not checked on node dev01"
+		resp, err := w.as("shop").Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "shop_web"})
+		if f := resp.GetFindings(); len(f) != 1 || f[0].GetCause() != want {
+			w.Errorf("got %v, %v; want only %q", resp, err, want)
 		}
 	})
 }
