@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
@@ -38,8 +39,9 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 	if s.cfg.CallNode != nil {
 		cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error {
 			if network, is := response.(*localv1.CheckNetworkResponse); is {
-				network.Faults = s.keptPorts.Faults(node, func() []string { return s.sharedNetworkFaults(ctx, node) })
-				return nil
+				var err error
+				network.Faults, err = s.keptPorts.Faults(node, func() ([]string, error) { return s.sharedNetworkFaults(ctx, node) })
+				return err
 			}
 			if err := (teams.NodeScope{Snapshot: db.Snapshot()}).Check(kind, request); err != nil {
 				return err
@@ -66,14 +68,14 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 const sharedCheckTimeout = 4 * time.Second
 
 // sharedNetworkFaults returns the faults of a node's network, or none if it does not answer.
-func (s *Server) sharedNetworkFaults(ctx context.Context, node id.ID) []string {
+func (s *Server) sharedNetworkFaults(ctx context.Context, node id.ID) ([]string, error) {
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), sharedCheckTimeout)
 	defer stop()
 	answer := &localv1.CheckNetworkResponse{}
-	if s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK, &localv1.CheckNetworkRequest{}, answer) != nil {
-		return nil
+	if errdefs.IsFailedPrecondition(s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK, &localv1.CheckNetworkRequest{}, answer)) {
+		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "the node has not answered") // its own text can name objects of others
 	}
-	return answer.GetFaults()
+	return answer.GetFaults(), nil
 }
 
 // TeamOwns reports whether ref is a name of the team, or the id of one of its objects.

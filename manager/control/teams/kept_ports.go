@@ -21,12 +21,12 @@ type KeptPorts struct {
 
 type portCheck struct {
 	began  time.Time
-	faults func() []string
+	faults func() ([]string, error)
 }
 
 // Faults returns the faults of a node about ports of teams, without the processes. check returns all its faults; calls within
 // portCheckInterval share one result.
-func (k *KeptPorts) Faults(node id.ID, check func() []string) []string {
+func (k *KeptPorts) Faults(node id.ID, check func() ([]string, error)) ([]string, error) {
 	k.mu.Lock()
 	if k.checks == nil {
 		k.checks = map[id.ID]portCheck{}
@@ -34,11 +34,12 @@ func (k *KeptPorts) Faults(node id.ID, check func() []string) []string {
 	maps.DeleteFunc(k.checks, func(_ id.ID, c portCheck) bool { return time.Since(c.began) >= portCheckInterval })
 	c, recent := k.checks[node]
 	if !recent {
-		c = portCheck{time.Now(), sync.OnceValue(func() []string { return keptPortFaults(check()) })}
+		c = portCheck{time.Now(), sync.OnceValues(check)}
 		k.checks[node] = c
 	}
 	k.mu.Unlock()
-	return slices.Clone(c.faults())
+	all, err := c.faults()
+	return keptPortFaults(all), err
 }
 
 func keptPortFaults(all []string) (faults []string) {
