@@ -40,6 +40,8 @@ type controller struct {
 	spec exec.Spec
 	// seenLabels are those that containerd has returned last, for a stop without it.
 	seenLabels atomic.Pointer[map[string]string]
+	// signalledAt is when the program got its stop signal. Many programs abort their shutdown at a second one.
+	signalledAt atomic.Pointer[time.Time]
 }
 
 // ContainerID returns the task's id. The container's snapshot, cgroup and directory have

@@ -30,10 +30,13 @@ func (c *controller) Shutdown(ctx context.Context) error {
 	}
 	c.drain(ctx)
 	stop, grace := c.stopSettings(labels)
-	if done, err := c.signal(ctx, found, stop); err != nil || done {
-		return err
+	if c.signalledAt.Load() == nil {
+		if done, err := c.signal(ctx, found, stop); err != nil || done {
+			return err
+		}
+		c.signalledAt.Store(new(time.Now()))
 	}
-	graceCtx, cancel := context.WithTimeout(ctx, grace)
+	graceCtx, cancel := context.WithDeadline(ctx, c.signalledAt.Load().Add(grace))
 	defer cancel()
 	_, err = c.Wait(graceCtx)
 	switch {

@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -35,7 +36,19 @@ func (r *Runtime) ProbeWrite(ctx context.Context) error {
 }
 
 // HasProcesses asks the kernel.
-func (c *controller) HasProcesses() bool { return c.hasProcesses(c.spec.Task) }
+func (c *controller) HasProcesses() bool {
+	return c.hasProcesses(c.spec.Task) && (!c.spec.Exclusive || c.hasFirstProcess())
+}
+
+// hasFirstProcess reports whether the process that runc has started may exist. Beside a guard, only the shim ends its children.
+func (c *controller) hasFirstProcess() bool {
+	var state struct {
+		PID int `json:"init_process_pid"`
+	}
+	data, readErr := os.ReadFile(filepath.Join(c.runcState(), "state.json"))
+	members, err := cgroupMembers(c.processDir(c.spec.Task))
+	return errors.Join(readErr, err, json.Unmarshal(data, &state)) != nil || state.PID == 0 || slices.Contains(members, state.PID)
+}
 
 func (r *Runtime) hasProcesses(task id.ID) bool {
 	populated, err := isPopulated(r.processDir(task))
@@ -84,9 +97,11 @@ func (c *controller) ForceStop(ctx context.Context) error {
 	if c.HasProcesses() {
 		c.drain(ctx)
 	}
-	signalCgroup(c.processDir(c.spec.Task), stop)
-	for began := time.Now(); c.HasProcesses(); {
-		if time.Since(began) >= grace {
+	if c.signalledAt.CompareAndSwap(nil, new(time.Now())) {
+		signalCgroup(c.processDir(c.spec.Task), stop)
+	}
+	for c.hasProcesses(c.spec.Task) {
+		if time.Since(*c.signalledAt.Load()) >= grace || !c.HasProcesses() {
 			signalCgroup(c.processDir(c.spec.Task), syscall.SIGKILL)
 		}
 		if !wait.Sleep(ctx, processPoll) {

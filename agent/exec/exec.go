@@ -87,7 +87,8 @@ type Controller interface {
 	// first, the container may still run, and the caller may call Shutdown again. It also
 	// unmounts the volumes of a container that never ran, see [Volumes].
 	Shutdown(ctx context.Context) error
-	// HasProcesses reports whether a process of the container may exist. It waits for no disk and no runtime.
+	// HasProcesses reports whether a process of the container may exist. It waits for no disk and no runtime. Of an exclusive
+	// task, only the first process counts, because [Guards.End] ends the others.
 	HasProcesses() bool
 	// ForceStop ends the processes of the container without the runtime, by its stop signal and grace period. It returns when
 	// none is left. The exit can be lost. The caller must still call Shutdown.

@@ -32,6 +32,8 @@ type Config struct {
 	Desired State
 	// Status is the last known status; nil if there is none.
 	Status *modelv1.TaskStatus
+	// Launched is true if an earlier runner has started the program.
+	Launched bool
 	// Report receives each new state, in order, before the next action. It may block to
 	// make the state durable. Required.
 	Report func(ctx context.Context, status *modelv1.TaskStatus)
@@ -56,7 +58,7 @@ type Runner struct {
 	held      bool // see Hold
 	// created is true if this runner has seen that the container exists. A task can be READY without one.
 	created bool
-	started bool // Start has succeeded for this runner
+	started bool // Start has succeeded
 	status  *modelv1.TaskStatus
 	action  Action             // the current action
 	retry   string             // see Retry
@@ -71,7 +73,7 @@ func NewRunner(c Config) *Runner {
 	}
 	return &Runner{
 		name: c.Name, ctrl: c.Controller, report: c.Report, log: c.Log,
-		desired: c.Desired, status: status,
+		desired: c.Desired, status: status, started: c.Launched,
 	}
 }
 

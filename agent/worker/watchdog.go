@@ -25,8 +25,6 @@ const (
 	exitPatience = time.Second
 	// faultPatience is the time after which the worker reports a fault, and stops containers without the runtime.
 	faultPatience = 15 * time.Second
-	// stuckAfter is the time after which the managers may replace a task.
-	stuckAfter = time.Minute
 	// slowStep is the duration of a start or a stop from which its end shows that the node is overloaded, and still works.
 	slowStep = 10 * time.Second
 )
@@ -87,7 +85,7 @@ func (w *Worker) watchTasks(ctx context.Context) {
 	wd := watchdog{Worker: w}
 	for sleep(ctx, watchdogTick) {
 		node := wd.nodeFault()
-		wd.publish(ctx, node.cause == sickness.Disk, wd.checkTasks(node))
+		wd.publish(ctx, node.cause == sickness.Disk, wd.checkTasks(ctx, node))
 	}
 }
 
@@ -110,7 +108,7 @@ func (wd *watchdog) nodeFault() fault {
 }
 
 // checkTasks advances the clocks of all tasks, and returns those that are unresponsive.
-func (wd *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
+func (wd *watchdog) checkTasks(ctx context.Context, node fault) (found []*modelv1.UnresponsiveTask) {
 	wd.mu.Lock()
 	runners := maps.Clone(wd.runners)
 	wd.mu.Unlock()
@@ -121,6 +119,9 @@ func (wd *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
 			continue
 		}
 		progress := r.runner.Progress()
+		if progress.Launched {
+			wd.recordLaunch(ctx, t)
+		}
 		clocks, unwanted := wd.tickTask(r, progress), desired > taskstate.Complete && progress.Stopping
 		u := clocks.judge(node, unwanted, wd.sinceProgress)
 		if clocks.step.elapsed >= slowStep && !u.GetStuck() {
@@ -160,14 +161,14 @@ func (wd *watchdog) tickTask(r *running, progress task.Progress) taskClocks {
 
 // judge returns the report for a task, without its id, or nil if it needs none.
 func (c taskClocks) judge(node fault, unwanted bool, sinceProgress time.Duration) *modelv1.UnresponsiveTask {
-	f, limit := node, stuckAfter
+	f, limit := node, sickness.StuckAfter
 	if c.shim.elapsed > f.elapsed {
 		f = fault{sickness.Shim, c.shim.elapsed}
 	}
 	if unwanted {
 		limit = faultPatience
 	}
-	stuck := f.elapsed >= limit || min(c.step.elapsed, sinceProgress) >= stuckAfter
+	stuck := f.elapsed >= limit || min(c.step.elapsed, sinceProgress) >= sickness.StuckAfter
 	getsTrafficInVain := c.ended.elapsed > exitPatience && !unwanted
 	if !stuck && !getsTrafficInVain && f.elapsed < faultPatience {
 		return nil

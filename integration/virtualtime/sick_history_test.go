@@ -220,7 +220,7 @@ func TestAnUpdateWhoseProgramCannotStartLeavesEachServiceRunning(t *testing.T) {
 
 func TestTheTasksOfAHostThatBootsWithoutItsRuntimeAreReplacedAtOnce(t *testing.T) {
 	withSickHosts(t, 1, func(h *sickHistory) {
-		for _, name := range []string{"exclusive", "db"} {
+		for _, name := range []string{"exclusive", "api"} {
 			w := h.hostOf(storedID(h.c.hosts[0].tasks(name, isRunning)[0].GetTask().GetNode()))
 			h.damage(w)
 			h.pass(25 * time.Second)

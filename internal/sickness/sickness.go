@@ -7,10 +7,14 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
+
+// StuckAfter is the time after which an unresponsive task is stuck.
+const StuckAfter = time.Minute
 
 // The causes.
 const (

@@ -80,6 +80,6 @@ func FromWatch(view *controlv1.TaskView) Task {
 		ID: x, Node: node, Revision: t.GetRevision(), Slot: t.GetSlot(), Run: t.GetRun(), CreatedIndex: t.GetCreatedIndex(),
 		Desired: t.GetDesired(), Observed: t.GetStatus().GetState(), Role: t.GetRole(), Memory: t.GetMemory(),
 		CreatedAt: t.GetCreatedAt(), DesiredAt: t.GetDesiredAt(), ObservedAt: t.GetStatus().GetAt(), RanAt: t.GetRanAt(),
-		HostLost: t.GetHostLost(), Interrupted: t.GetInterrupted(), Reason: t.GetReason(),
+		HostLost: t.GetHostLost(), Interrupted: t.GetInterrupted(), Reason: t.GetReason(), RegistryUnreachable: t.GetStatus().GetRegistryUnreachable(),
 	}
 }

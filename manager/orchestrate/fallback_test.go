@@ -21,6 +21,8 @@ func TestASlotOfAPausedUpdateReturnsIfNoNewProgramHasStarted(t *testing.T) {
 			tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}},
 		{name: "the plan that pauses", svc: svc(1, updating()), want: "1: make r1, stop 2", state: updatePaused,
 			tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}},
+		{name: "a rollback must not return to what has failed", svc: svc(1, pausedRollback), want: "1: make r2, stop 2",
+			tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}},
 		{name: "it has failed", svc: svc(1, pausedUpdate), want: "1: make r2, stop 2",
 			tasks: []Task{newTask(2, 1, firstOfTarget, hasFailed)}},
 		{name: "it has run", svc: svc(1, pausedUpdate), want: "1: make r2, stop 2",
@@ -45,7 +47,10 @@ func TestANewTaskRemembersTheLastRevisionThatCanHaveRun(t *testing.T) {
 	for want, all := range map[uint64][]handoverCase{1: {
 		{name: "the first one", svc: service, with: keeps, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
 		{name: "after a rejection", svc: service, with: keeps, tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}, want: "1: make r2, stop 2"},
+		{name: "a rejection has used the last attempt", svc: svc(1, updating(), neverRestart), with: keeps, want: "1: hold r2",
+			tasks: []Task{newTask(2, 1, firstOfTarget, revision(3), isRejected)}},
 	}, 0: {
+		{name: "the program must not run again", svc: svc(1, updating(), neverRestart), with: keeps, tasks: []Task{newTask(1, 1, hasCompleted)}, want: "1: hold r2"},
 		{name: "below level 5", svc: service, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
 		{name: "after a failure", svc: service, with: keeps, tasks: []Task{newTask(2, 1, firstOfTarget, hasFailed)}, want: "1: make r2, stop 2"},
 		{name: "after a successor that has started", svc: service, with: keeps, want: "1: hold r2, stop 2",

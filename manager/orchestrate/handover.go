@@ -46,6 +46,18 @@ func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
 	}
 }
 
+// successorRole returns the role of a new task in a handover of s.
+func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
+	switch {
+	case s.evacuates:
+		return roleOverlapping
+	case p.rollout.Role != roleOverlapping, !p.Holds, p.CrowdsData == nil, !s.Incumbent.Placed():
+	case p.CrowdsData(s.Incumbent.ID):
+		return roleHeld
+	}
+	return p.rollout.Role
+}
+
 // handOver takes the next step in a slot with a successor: it stops the incumbent, or lets the successor take over.
 func (p *planner) handOver(s *plannedSlot, plan *SlotPlan) {
 	old, next := s.Incumbent, s.Successor
@@ -154,7 +166,7 @@ func (p *planner) create(s *plannedSlot, plan *SlotPlan, revision uint64, role m
 		plan.Role, plan.Memory = role, p.reader.MemoryFor(&s.Slot, revision)
 		plan.Interrupted = role == roleIncumbent && s.interrupted()
 	}
-	if fallback := s.FallbackFor(revision); fallback != 0 && p.KeepsFallback {
+	if fallback := s.FallbackFor(revision); fallback != 0 && p.KeepsFallback && !p.finished(s.Incumbent) {
 		plan.Memory = cmp.Or(plan.Memory, &modelv1.SlotMemory{})
 		plan.Memory.FallbackRevision = fallback
 	}
@@ -166,6 +178,9 @@ func (p *planner) create(s *plannedSlot, plan *SlotPlan, revision uint64, role m
 		before.Class = slot.Evicted
 	}
 }
+
+// finished reports whether the program of t has ended, and must not run again.
+func (p *planner) finished(t *Task) bool { return p.reader.Exhausted(t) && !t.NeverStarted() }
 
 func (plan *SlotPlan) shutdown(t *Task) {
 	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.StopReason, Interrupted: t.Interrupted})

@@ -33,6 +33,9 @@ type Situation struct {
 	// Replaceable reports whether most nodes are healthy, and one of them takes the next task in the slot of a stuck task now.
 	// Nil means that it is so.
 	Replaceable func(task id.ID) bool
+	// CrowdsData reports whether the node of a task has its local volumes, and no room for a task of the target revision beside it.
+	// Its handover is then stop-first. Nil means no.
+	CrowdsData func(task id.ID) bool
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.
 	Leaving func(node id.ID) Prospect

@@ -46,11 +46,11 @@ func (p *planner) ownRevision(s *plannedSlot) uint64 {
 	return p.svc.GetTarget()
 }
 
-// fallback returns the revision to which s returns, or 0. It does if the rollout is paused, and no program has started in
+// fallback returns the revision to which s returns, or 0. It does if an update is paused, and no program has started in
 // the slot since a task of that revision was stopped.
 func (p *planner) fallback(s *plannedSlot) uint64 {
 	t := s.Incumbent
-	if !p.rollout.Paused || t.Observed != taskstate.Rejected || !t.NeverStarted() {
+	if !p.rollout.Paused || p.rollout.Kind != rollout.Update || t.Observed != taskstate.Rejected || !t.NeverStarted() {
 		return 0
 	}
 	if revision := t.Memory.GetFallbackRevision(); !p.lacksPins(revision) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"github.com/skep-project/skep/internal/taskstate"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // givesUp reports whether t is stuck, and its slot goes on without it. A task whose program may run stays if it writes data,
@@ -33,14 +32,8 @@ func (p *planner) evacuate(s *plannedSlot) {
 	}
 }
 
-func (p *planner) replaceable(t *Task) bool { return p.Replaceable == nil || p.Replaceable(t.ID) }
-
-// successorRole returns the role of a new task in a handover of s.
-func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
-	if s.evacuates {
-		return roleOverlapping
-	}
-	return p.rollout.Role
+func (p *planner) replaceable(t *Task) bool {
+	return !p.global() && (p.Replaceable == nil || p.Replaceable(t.ID))
 }
 
 // fault returns why tasks are stuck on n.

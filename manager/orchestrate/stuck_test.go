@@ -97,3 +97,18 @@ func TestTheNodeOfAStuckTaskIsTheLastChoice(t *testing.T) {
 		t.Errorf("last choices %v, want node 1", r.LastChoices)
 	}
 }
+
+func TestAnUpdateKeepsTheLastProgramUntilAnEndedOneIsReplaced(t *testing.T) {
+	t.Parallel()
+	tasks := func(first ...func(*Task)) []Task {
+		return []Task{newTask(1, 1, append(first, isUnresponsive)...), newTask(2, 2, on(2)), newTask(3, 2, heldSuccessor, on(2))}
+	}
+	for _, tt := range []handoverCase{
+		{name: "it will be", svc: svc(2, updating()), tasks: tasks(programEnded)},
+		{name: "it cannot be", svc: svc(2, updating()), tasks: tasks(programEnded), with: noOtherNode, want: "2: stop 2"},
+		{name: "it may serve", svc: svc(2, updating()), tasks: tasks(), want: "2: stop 2"},
+		{name: "it belongs to its node", svc: svc(2, global, updating()), nodes: nodes(nil, nil, drain), tasks: tasks(programEnded), want: "node 2: stop 2"},
+	} {
+		checkHandover(t, tt)
+	}
+}

@@ -31,6 +31,8 @@ func (p *planner) giveTurns() {
 			}
 		case t.Live() && !t.Placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
+		case t.Live() && t.ProgramEnded && p.replaceable(t):
+			p.recovering = true
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++

@@ -2,9 +2,11 @@ package reconcile
 
 import (
 	"slices"
+	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/schedule"
@@ -44,12 +46,40 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 			return placement{node: data.Node, attachments: sp.attach(sp.templateNetworks(number))}, true
 		}
 		reason += ", until the former task has stopped; an update needs the order stop-first"
-	case !g.AwaitsContact(f.place):
+	case !sp.awaitsRecovery(g, f, last, o):
 		return placement{}, false
 	}
 	reason = phrase.VolumeOn(data.Volume, f.plan.Name) + ", which " + reason
 	o.addRefusal(schedule.Outcome{Reason: reason, LacksResources: lacksResources})
 	return placement{reason: reason}, true
+}
+
+// awaitsRecovery reports whether a task waits for the node with its data. It does while that node is not connected, and while
+// it has a condition that is new, or beside which last, the former task of the slot, goes on.
+func (sp *servicePlanner) awaitsRecovery(g *schedule.Group, f *nodeFacts, last *schedule.Predecessor, o *outcome) bool {
+	n, until := f.place, time.Unix(0, f.faultySince).Add(sickness.StuckAfter)
+	if !f.startsNothing() {
+		return g.AwaitsContact(n)
+	}
+	if until.After(sp.now) {
+		o.wakeAt(until)
+	} else if last == nil || !last.Wanted {
+		return false
+	}
+	n.Condition = 0
+	return g.Refusal(&n) == "" || g.AwaitsContact(n)
+}
+
+// crowdsData returns the result for orchestrate.Situation.CrowdsData.
+func (sp *servicePlanner) crowdsData(task id.ID) bool {
+	t := sp.snap.Task(task)
+	if len(LocalVolumes(sp.snap, t)) == 0 || sp.mustLeave(t) {
+		return false
+	}
+	g := *sp.group(revision{sp.id, sp.service.GetTarget()})
+	g.DataNode, g.MaxPerNode = t.Node, 0 // both tasks count as one replica
+	_, lacksResources := sp.scheduler().Refusal(&g, t.Node)
+	return lacksResources
 }
 
 // keepsRejecting reports whether the last task of a revision was rejected, after node had used up its attempts. tasks are those of one slot.
@@ -63,7 +93,7 @@ func (sp *servicePlanner) keepsRejecting(node id.ID, number uint64, tasks []*sto
 		if t.Revision != number || t.Node.IsZero() {
 			continue
 		}
-		return t.Observed == taskstate.Rejected && slices.ContainsFunc(t.Memory.GetFailures(), func(f *modelv1.TaskFailures) bool {
+		return t.Observed == taskstate.Rejected && !t.RegistryUnreachable && slices.ContainsFunc(t.Memory.GetFailures(), func(f *modelv1.TaskFailures) bool {
 			usedUp := f.GetCount()+1 >= dataNodeAttempts || slot.Expired(f, t.ObservedAt) // a long restart delay resets the count
 			return idOf(f.GetNode()) == node && f.GetRejected() && usedUp
 		})

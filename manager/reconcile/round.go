@@ -38,8 +38,8 @@ type round struct {
 	hasOldAgents bool
 	// hasFaultyNodes is true if a node is sick or has a condition.
 	hasFaultyNodes bool
-	// replaceables contains the results of replaceable.
-	replaceables map[refusalKey]bool
+	// knownRefuges contains the results of refuges.
+	knownRefuges map[refusalKey][]id.ID
 	// networks contains the free addresses of the networks that the round has used.
 	networks map[id.ID]*networkAddresses
 	// newVolumes contains the volumes that the round pins, by name.
@@ -74,7 +74,7 @@ type outcome struct {
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		replaceables: make(map[refusalKey]bool),
+		knownRefuges: make(map[refusalKey][]id.ID),
 		prospects:    make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
 	if len(w.dirty) == 0 {
 		return r

@@ -42,6 +42,8 @@ type servicePlanner struct {
 	lastUsers map[string]*store.Task
 	// follower decides for followed, which creates it on first use.
 	follower *Follower
+	// givenUp is the stuck task of a job that this plan replaces, or nil.
+	givenUp *store.Task
 	// missesVolume is true if a task waits for a pinned volume that the restored state does not know.
 	missesVolume bool
 }
@@ -460,7 +462,7 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		if t.Role == modelv1.TaskRole_TASK_ROLE_UNSPECIFIED {
 			in.MaxAttempts = sp.service.GetSpec().GetRestart().GetMaxAttempts()
 		}
-		if r := t.Memory.GetFallbackRevision(); r != 0 && t.RanAt == 0 && t.Desired <= taskstate.Running && !slices.Contains(in.Kept, r) {
+		if r := t.FallbackRevision(); r != 0 && !slices.Contains(in.Kept, r) {
 			in.Kept = append(in.Kept, r)
 		}
 		in.Tasks = append(in.Tasks, reap.Task{

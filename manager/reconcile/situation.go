@@ -62,6 +62,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
 		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },
+		CrowdsData:         sp.crowdsData,
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.accepts,
 		Leaving:            sp.leaving,

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -14,11 +15,13 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+const diskPressure = modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+
 // faulty reports whether the node may be unable to start or stop a task. A node with little disk space still tries, and reports.
 func (f *nodeFacts) faulty() bool { return f != nil && (f.sick != nil || f.startsNothing()) }
 
 func (f *nodeFacts) startsNothing() bool {
-	return f.place.Condition != 0 && f.place.Condition != modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+	return f.place.Condition != 0 && f.place.Condition != diskPressure
 }
 
 // addSickness sets the fields of planned that tell whether the node of t can observe, start and stop it.
@@ -29,12 +32,28 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 	}
 	u := sickness.OfTask(f.sick, t.ID)
 	endedWithHost := u.GetProgramEnded() && t.ObservedAt < f.rebooted && u.GetCause() != sickness.Container // else the runtime will report
-	// Conditions also come from older agents, and below feature level 5.
-	unstarted, unstopped := t.Observed < taskstate.Starting, f.sick != nil && t.Desired > taskstate.Running
-	planned.Stuck = u.GetStuck() || endedWithHost || f.startsNothing() && (unstarted || unstopped)
+	planned.Stuck = u.GetStuck() || endedWithHost || r.stuckByCondition(f, t)
 	planned.Unresponsive, planned.ProgramEnded = u != nil || planned.Stuck, u.GetProgramEnded()
 	confirmsStops := f.place.FeatureLevel >= featurelevel.Fifth // also without its runtime
-	planned.WritesData = WritesData(r.snap, t) && (confirmsStops || !unstarted)
+	planned.WritesData = WritesData(r.snap, t) && (confirmsStops || t.Observed >= taskstate.Starting)
+}
+
+// stuckByCondition covers what agents do not report for each task: a journal with errors, assignments that are not applied, and
+// all faults below feature level 5.
+func (r *round) stuckByCondition(f *nodeFacts, t *store.Task) bool {
+	reportsTasks := min(f.place.FeatureLevel, r.snap.FeatureLevel()) >= featurelevel.Fifth
+	switch sick := f.hasCause(sickness.Disk, sickness.Runtime); {
+	case !f.startsNothing(), sick && reportsTasks:
+		return false
+	case t.Observed < taskstate.Starting:
+		return true
+	default:
+		return sick && t.Desired > taskstate.Running
+	}
+}
+
+func (f *nodeFacts) hasCause(causes ...modelv1.UnresponsiveTask_Cause) bool {
+	return slices.Contains(causes, f.cause)
 }
 
 // WritesData reports whether t is exclusive, or has a writable named volume or bind mount.
@@ -46,17 +65,13 @@ func WritesData(snap *store.Snapshot, t *store.Task) bool {
 		slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), writes)
 }
 
-// replaceable returns the result for orchestrate.Situation.Replaceable.
+// replaceable returns the result for orchestrate.Situation.Replaceable. It reserves no room, so a plan gives up only one task
+// of a job: that may still work.
 func (sp *servicePlanner) replaceable(t *store.Task, o *outcome) bool {
-	key := sp.refusalKey(t.Revision, t.Slot)
-	found, known := sp.replaceables[key]
-	if !known {
-		g, candidates := sp.requirements(t.Revision, t.Slot)
-		found = !sp.mostNodesAreSick() && slices.ContainsFunc(candidates, func(node id.ID) bool {
-			cause, _ := sp.scheduler().Cause(g, node)
-			return cause == schedule.None && !sp.nodes[node].faulty()
-		})
-		sp.replaceables[key] = found
+	found := slices.ContainsFunc(sp.refuges(t), func(node id.ID) bool { return node != t.Node })
+	if found && t.Run != 0 {
+		sp.givenUp = cmp.Or(sp.givenUp, t)
+		found = sp.givenUp == t
 	}
 	if !found {
 		o.unplaced, o.lacksResources = true, true
@@ -64,12 +79,27 @@ func (sp *servicePlanner) replaceable(t *store.Task, o *outcome) bool {
 	return found
 }
 
+// refuges returns the nodes that can take the next task in the slot of t now.
+func (sp *servicePlanner) refuges(t *store.Task) []id.ID {
+	key := sp.refusalKey(t.Revision, t.Slot)
+	nodes, known := sp.knownRefuges[key]
+	if !known && !sp.mostNodesAreSick() {
+		g, candidates := sp.requirements(t.Revision, t.Slot)
+		nodes = slices.DeleteFunc(candidates, func(node id.ID) bool {
+			cause, _ := sp.scheduler().Cause(g, node)
+			return cause != schedule.None || sp.nodes[node].hasCause(sickness.Disk, sickness.Runtime)
+		})
+	}
+	sp.knownRefuges[key] = nodes
+	return nodes
+}
+
 // mostNodesAreSick reports whether more than half of the nodes that are not down are sick. The cause is then probably a shared
 // one, and the few others could not carry all tasks.
 func (r *round) mostNodesAreSick() bool {
 	sick, present := 0, 0
 	for _, f := range r.nodes {
-		if f.sick != nil {
+		if f.hasCause(sickness.Disk, sickness.Runtime, sickness.Shim) { // one service can block its containers on all nodes
 			sick++
 		}
 		if !f.reap.Down && !f.pending {

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -58,7 +59,10 @@ type nodeFacts struct {
 	// history changes when the node has applied its first assignments after a restore.
 	history string
 	// sick is the status of a sick node, else nil.
-	sick *modelv1.NodeStatus
+	sick  *modelv1.NodeStatus
+	cause modelv1.UnresponsiveTask_Cause
+	// faultySince is the start of the oldest condition other than a full disk.
+	faultySince int64
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -94,8 +98,13 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 		// them.
 		f.plan.Availability = modelv1.Availability_AVAILABILITY_PAUSE
 	}
-	if cause := sickness.OfNode(n.GetStatus()); cause != 0 {
-		f.sick, f.plan.Sickness = n.GetStatus(), sickness.Describe(cause).Text
+	if f.cause = sickness.OfNode(n.GetStatus()); f.cause != 0 {
+		f.sick, f.plan.Sickness = n.GetStatus(), sickness.Describe(f.cause).Text
+	}
+	for _, c := range n.GetStatus().GetConditions() {
+		if c.GetType() != diskPressure {
+			f.faultySince = min(cmp.Or(f.faultySince, c.GetSince()), c.GetSince())
+		}
 	}
 	if f.place.Condition != 0 {
 		f.plan.Condition, _ = schedule.ConditionText(f.place.Condition)

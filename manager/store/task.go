@@ -90,6 +90,14 @@ func (t *Task) InSlot() slot.Task {
 	}
 }
 
+// FallbackRevision returns the revision to which the slot of t can still return, or 0.
+func (t *Task) FallbackRevision() uint64 {
+	if t.RanAt != 0 || t.Desired > taskstate.Running || t.Terminal() && t.Observed != taskstate.Rejected {
+		return 0
+	}
+	return t.Memory.GetFallbackRevision()
+}
+
 // HadContainer reports whether the container of t was created, so that its volumes can have data. A held task
 // attaches no named volume.
 func (t *Task) HadContainer() bool {

@@ -32,6 +32,9 @@ func TaskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 	updating := svc.GetCurrent() != svc.GetTarget() || rollout.Of(svc).Kind == rollout.Rollback
 	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
 	for t := range snap.TasksByService(x) {
+		if r := t.FallbackRevision(); r != 0 && updating {
+			out = append(out, r)
+		}
 		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
 		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
 			out = append(out, t.Revision)

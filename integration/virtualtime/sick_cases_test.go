@@ -1,0 +1,192 @@
+package virtualtime
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A sickCase has one manager, workers, and the service "app".
+type sickCase struct {
+	*sickHistory
+	manager *host
+	workers []*host
+}
+
+func withSickCase(t *testing.T, workers int, test func(*sickCase)) {
+	t.Helper()
+	inBubble(t, func(_ *testing.T, c *cluster) {
+		h := &sickCase{sickHistory: &sickHistory{sickRules: newSickRules(c)}, manager: c.managers(1, nil)[0]}
+		h.workers = c.workers(workers, h.manager)
+		h.setScript(sickScript)
+		test(h)
+	})
+}
+
+func (h *sickCase) setScript(script func(exec.Spec) exectest.Script) {
+	for _, w := range h.workers {
+		w.containers.SetScript(script)
+	}
+}
+
+// run creates a service, and returns the task of its first slot with its host.
+func (h *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (id.ID, *host) {
+	h.manager.createFrom(spec, tpl)
+	h.pass(20 * time.Second)
+	t := h.manager.tasks(spec.GetName(), func(v *taskView) bool { return v.GetTask().GetSlot() <= 1 })[0].GetTask()
+	return storedID(t.GetId()), h.hostOf(storedID(t.GetNode()))
+}
+
+func (h *sickCase) hangIn(w *host, calls exectest.Calls) {
+	h.disturb("%s hangs in the calls %08b", w.name, calls)
+	h.sick[w] = true
+	w.containers.Hang(calls)
+}
+
+// appHosts returns the host of each program of "app" that runs.
+func (h *sickCase) appHosts() (hosts []*host) {
+	for task, w := range h.programs() {
+		if s := h.state(); s.Service(s.Task(task).Service).GetSpec().GetName() == "app" {
+			hosts = append(hosts, w)
+		}
+	}
+	return hosts
+}
+
+func (h *sickCase) want(ok bool, otherwise string) {
+	if h.c.t.Helper(); !ok {
+		h.c.t.Fatalf("%s\n%s", otherwise, h.traceOf("app"))
+	}
+}
+
+func templateWithData() *modelv1.TaskTemplate {
+	tpl := template("app:1")
+	tpl.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"}}
+	return tpl
+}
+
+func TestATaskStaysWithItsDataIfTheRuntimeStarts15SecondsAfterABoot(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		_, w := h.run(replicated("app", 1), templateWithData())
+		h.damage(w)
+		h.pass(15 * time.Second)
+		h.cure(w)
+		h.pass(time.Minute)
+		h.want(slices.Equal(h.appHosts(), []*host{w}), "the task has left its data")
+	})
+}
+
+func TestAnUpdateStaysWithItsDataIfTheRuntimeIsSlowOnce(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		_, w := h.run(replicated("app", 1), templateWithData())
+		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{PrepareDelay: 50 * time.Second} })
+		h.setImage("app", "large")
+		h.pass(8 * time.Second)
+		h.hangIn(w, exectest.Reads)
+		h.pass(28 * time.Second)
+		h.cure(w)
+		h.pass(3 * time.Minute)
+		h.want(slices.Equal(h.appHosts(), []*host{w}), "the task has left its data")
+	})
+}
+
+func TestARestartStaysWithItsDataIfTheDiskIsSlowOnce(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		task, w := h.run(replicated("app", 1), templateWithData())
+		h.pass(8 * time.Second)
+		h.hangIn(w, exectest.Writes)
+		w.containers.Exit(task, exec.Exit{Code: 1})
+		h.pass(28 * time.Second)
+		h.cure(w)
+		h.pass(3 * time.Minute)
+		h.want(slices.Equal(h.appHosts(), []*host{w}), "the task has left its data")
+	})
+}
+
+func TestANodeWhoseRuntimeAnswersWithin30SecondsKeepsATaskThatPulls(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{PrepareDelay: 2 * time.Minute} })
+		task, w := h.run(replicated("app", 1), template("app:1"))
+		h.pass(8 * time.Second)
+		h.hangIn(w, exectest.Reads)
+		h.pass(22 * time.Second)
+		h.cure(w)
+		h.pass(3 * time.Minute)
+		h.want(h.programs()[task] == w, "the task was replaced")
+	})
+}
+
+func TestATaskThatWasNotHealthyYetIsReplacedAfterABootWithoutTheRuntime(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		spec, tpl := replicated("app", 1), template("app:1")
+		spec.Exclusive = true
+		tpl.Container.Health = &modelv1.HealthCheck{Test: []string{"CMD-SHELL", "exit 1"}, StartPeriod: int64(time.Hour)}
+		_, w := h.run(spec, tpl)
+		h.want(len(h.appHosts()) == 1, "the program has not started")
+		h.damage(w)
+		h.pass(10 * time.Minute)
+		h.want(len(h.appHosts()) == 1, "no program runs after 10 minutes")
+	})
+}
+
+func TestAnUpdateKeepsTheLastProgramWhileTheOtherHasEndedOnASickNode(t *testing.T) {
+	withSickCase(t, 3, func(h *sickCase) {
+		task, w := h.run(replicated("app", 2), template("app:1"))
+		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{StartDelay: 5 * time.Second} })
+		h.hangIn(w, exectest.Writes)
+		w.containers.Exit(task, exec.Exit{Code: 1})
+		h.pass(10 * time.Second)
+		h.setImage("app", "good")
+		for range 120 {
+			h.pass(time.Second)
+			h.want(len(h.appHosts()) > 0, "no program runs")
+		}
+	})
+}
+
+func TestOnlyAsManyStuckTasksOfAJobStopAsOtherNodesCanTake(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		spec, tpl := replicated("app", 0), template("app:1")
+		spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 6, MaxConcurrent: 6}}
+		tpl.Placement.MaxReplicasPerNode = 4
+		_, w := h.run(spec, tpl)
+		h.want(len(h.appHosts()) == 6, "the job has not started")
+		h.hangIn(w, exectest.Reads)
+		h.pass(3 * time.Minute)
+		h.want(len(h.appHosts()) == 6, "tasks were stopped for which no node has room")
+	})
+}
+
+func TestAnUnkillableContainerOnTheOtherNodeDelaysNoReplacement(t *testing.T) {
+	withSickCase(t, 4, func(h *sickCase) {
+		for _, idle := range h.c.hosts[3:] {
+			h.manager.setAvailability(idle, drainedNode)
+		}
+		_, w := h.run(replicated("app", 1), template("app:1"))
+		_, other := h.run(replicated("backup", 1), template("backup:1"))
+		h.want(w != other, "both tasks are on one node")
+		h.hangIn(other, exectest.Stops|exectest.Kills)
+		h.manager.mustEdit("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.GetReplicated().Replicas = 0 })
+		h.pass(2 * time.Minute)
+		h.damage(w)
+		h.pass(80 * time.Second)
+		h.want(len(h.appHosts()) == 1, "no program runs")
+	})
+}
+
+func TestScalingDownRemovesTheTaskOnTheSickNode(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		_, w := h.run(replicated("app", 2), template("app:1"))
+		h.hangIn(w, exectest.Writes)
+		h.pass(40 * time.Second)
+		h.manager.mustEdit("app", func(q *controlv1.UpdateServiceRequest) { q.Spec.GetReplicated().Replicas = 1 })
+		h.pass(10 * time.Second)
+		h.want(!slices.Contains(h.appHosts(), w), "the task on the sick node was kept")
+	})
+}
