@@ -46,6 +46,8 @@ type manager struct {
 	farewell modelv1.Farewell
 	// conditions are the last ones received.
 	conditions []*modelv1.NodeCondition
+	// stuck is the cause of the last stuck task received.
+	stuck modelv1.UnresponsiveTask_Cause
 }
 
 // serve starts a manager that stops with the test.
@@ -101,6 +103,11 @@ func (m *manager) handle(req *dispatchv1.SessionRequest) *dispatchv1.SessionResp
 	}
 	if req.GetConditions() != nil {
 		m.conditions = req.GetConditions().GetConditions()
+	}
+	for _, u := range req.GetConditions().GetUnresponsiveTasks() {
+		if u.GetStuck() {
+			m.stuck = u.GetCause()
+		}
 	}
 	for _, r := range req.GetReports().GetReports() {
 		t, _ := id.FromBytes(r.GetTask())

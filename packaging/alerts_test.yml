@@ -121,3 +121,16 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="SkepServiceCertificateFault",instance="a"}', value: 1}
+
+  - name: two managers report a sick node, and another node has just become sick
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_cluster_node_sick{job="skep",instance="a",node="dev03",cause="disk"}', values: _x58 1x3}
+      - {series: 'skep_cluster_node_sick{job="skep",instance="b",node="dev03",cause="disk"}', values: _x58 1x3}
+      - {series: 'skep_cluster_node_sick{job="skep",instance="a",node="dev04",cause="shim"}', values: _x60 1}
+    promql_expr_test:
+      - expr: count by (alertname, node, cause) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="SkepNodeSick",node="dev03",cause="disk"}', value: 1}

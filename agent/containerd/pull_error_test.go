@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
@@ -78,6 +79,21 @@ func TestErrorsOfTLSNameTheHostsFile(t *testing.T) {
 		want := "write " + setting + " into /etc/containerd/certs.d/own.test:5000/hosts.toml on each node"
 		if _, err := r.ResolveImage(t.Context(), "own.test:5000/app:1", nil); !strings.HasSuffix(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want the hint %q", err, want)
+		}
+	}
+}
+
+func TestAnOverloadedRegistryCountsAsUnreachable(t *testing.T) {
+	t.Parallel()
+	r, _ := runtimeWithoutContainerd(t)
+	for status, want := range map[int]bool{http.StatusTooManyRequests: true, http.StatusNotFound: false, http.StatusForbidden: false} {
+		image := faultyRegistry(t, randomImage(t, 1, ""), "/", func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			w.Header().Set("Retry-After", "3600") // too late for another attempt
+			w.WriteHeader(status)
+		})
+		_, err := r.ImagePlatforms(t.Context(), image, nil)
+		if !errors.Is(err, taskstate.ErrRejected) || errors.Is(err, exec.ErrRegistryUnreachable) != want {
+			t.Errorf("status %d: %v; want a rejection with an unreachable registry: %v", status, err, want)
 		}
 	}
 }

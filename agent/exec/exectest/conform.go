@@ -64,6 +64,9 @@ func Conform(t *testing.T, b ConformanceConfig) {
 		{"a process gets signals", signalsProcess},
 		{"the state of a health check outlives the agent", keepsHealth},
 		{"a container is stopped without its template", stopsWithoutTemplate},
+		{"a container has processes from its start to its end", hasProcesses},
+		{"a forced stop leaves no process", stopsByForce},
+		{"a write is probed", probesWrite},
 		{"the host is described", describes},
 	} {
 		t.Run(c.name, func(t *testing.T) {
