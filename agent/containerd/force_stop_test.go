@@ -40,9 +40,7 @@ func TestTheEndOfAnExclusiveProgramWithAChildIsSeenWithoutItsShim(t *testing.T) 
 	shim := th.stopShim(spec)
 	defer func() { th.must(syscall.Kill(shim, syscall.SIGCONT)) }()
 	th.must(syscall.Kill(int(program), syscall.SIGKILL))
-	if time.Sleep(5 * time.Second); c.HasProcesses() {
-		t.Error("the program counts as running 5 s after its end")
-	}
+	th.eventually("the end of the program", func() bool { return !c.HasProcesses() })
 }
 
 func TestAForcedStopEndsAContainerDuringAHealthCheckWithoutItsShim(t *testing.T) {

@@ -50,7 +50,7 @@ func (r *Runtime) Leftovers(ctx context.Context) ([]Leftover, error) {
 		}
 		l.Running = slices.ContainsFunc(running.GetTasks(), func(p *taskapi.Process) bool {
 			return p.GetID() == c.ID() && p.GetStatus() != taskapi.Status_STOPPED
-		}) || r.hasProcesses(l.Task) // containerd omits the process of a silent shim
+		}) || r.hasProcesses(l.Task) // containerd can omit the process of a silent shim
 		out = append(out, *l)
 	}
 	slices.SortFunc(out, func(a, b Leftover) int { return strings.Compare(a.ID, b.ID) })

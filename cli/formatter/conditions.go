@@ -35,8 +35,8 @@ func NodeConditions(n *modelv1.Node) []Condition {
 	if fault := n.GetDescription().GetNetworkFault(); fault != "" {
 		all = append(all, Condition{Type: "NetworkUnavailable", Message: fault})
 	}
-	if tasks := n.GetStatus().GetUnresponsiveTasks(); len(tasks) > 0 {
-		d := sickness.Describe(tasks[0].GetCause())
+	if tasks, cause := n.GetStatus().GetUnresponsiveTasks(), sickness.OfNode(n.GetStatus()); cause != 0 && len(tasks) > 0 {
+		d := sickness.Describe(cause)
 		all = append(all, Condition{Type: "TasksUnresponsive", Message: "the node " + d.Text + "; " + d.Repair, Since: Time(tasks[0].GetSince())})
 	}
 	return all

@@ -154,6 +154,8 @@ func TestReport(t *testing.T) {
 			fault: "task 1/1 has ended and the restart policy does not restart it: exit 4", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: exit 4"}},
 		{name: "no restart attempt is left", m: completeMessage(policy(always, 1), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
 			fault: "task 1/1 has ended and the restart policy does not restart it: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
+		{name: "only the registry has kept an attempt", m: completeMessage(policy(always, 1), withoutRegistry(task(1, 1, run, taskstate.Rejected, "y"))),
+			fault: "task 1/1 starts when its registry answers: y", frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "a restart attempt is left", m: completeMessage(policy(always, 2), older(task(1, 1, end, taskstate.Rejected, "x")), task(1, 1, run, taskstate.Failed, "y")),
 			frame: []string{"overall progress: 0 out of 1 tasks", "1/1: y"}},
 		{name: "a completed task without a restart converges", m: completeMessage(policy(onFailure, 0), task(1, 1, run, taskstate.Complete, "")), done: true,
@@ -321,4 +323,11 @@ func TestManySlotsShareTheReasonOfTheLastFailure(t *testing.T) {
 	if frame := v.Report().Frame(); len(frame) != 2 || frame[1].Text != "last failure: exit 2" {
 		t.Errorf("frame %v, want the reason of the last failure", frame)
 	}
+}
+
+// withoutRegistry makes t the second task of its slot whose registry is unreachable.
+func withoutRegistry(t *controlv1.TaskView) *controlv1.TaskView {
+	t.Task.Status.RegistryUnreachable, t.Task.Role = true, modelv1.TaskRole_TASK_ROLE_INCUMBENT
+	t.Task.Memory = &modelv1.SlotMemory{Failures: []*modelv1.TaskFailures{{Count: 1, Rejected: true}}}
+	return t
 }

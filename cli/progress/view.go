@@ -119,6 +119,8 @@ type Slot struct {
 	// done reports that the task runs, that it completed and the restart policy allows
 	// no other, or that the update has left its node out. final reports that no other task follows in the slot.
 	done, final bool
+	// awaitsRegistry reports that the slot has further attempts only because its registry is unreachable.
+	awaitsRegistry bool
 }
 
 // Report returns the current progress.
@@ -304,12 +306,13 @@ func (v *View) slot(t *controlv1.TaskView, final bool) Slot {
 		s.Error = task.GetReason()
 	}
 	if t.GetUnknownSince() != 0 {
-		s.Error = "its node is lost"
+		s.Error = cmp.Or(task.GetReason(), "its node is lost")
 	}
 	if task.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD && s.Error == "" {
 		s.step = formatter.SuccessorStep(t)
 		s.handover = v.service.GetService().GetSpec().GetName() + "." + slotKey(t) + ": " + s.step
 	}
+	s.awaitsRegistry = v.hasTargetRevision(task) && awaitsRegistry(task, v.service.GetService().GetSpec().GetRestart())
 	s.final = v.hasTargetRevision(task) && final
 	s.done = s.State == taskstate.Running && t.GetUnknownSince() == 0 && v.hasTargetRevision(task) || s.final && s.State == taskstate.Complete
 	if s.Error == "" && s.State == taskstate.Complete && !s.done {

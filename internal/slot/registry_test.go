@@ -11,7 +11,7 @@ import (
 func TestAClientCountsNoAttemptForAnUnreachableRegistry(t *testing.T) {
 	t.Parallel()
 	task := FromWatch(&controlv1.TaskView{Task: &modelv1.Task{
-		Desired: taskstate.Running, Memory: &modelv1.SlotMemory{Ends: 1},
+		Desired: taskstate.Running, Role: modelv1.TaskRole_TASK_ROLE_INCUMBENT, Memory: &modelv1.SlotMemory{Ends: 1},
 		Status: &modelv1.TaskStatus{State: taskstate.Rejected, RegistryUnreachable: true},
 	}})
 	if r := (Reader{Policy: &modelv1.RestartPolicy{MaxAttempts: 1}}); r.Exhausted(&task) {

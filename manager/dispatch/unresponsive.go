@@ -22,7 +22,10 @@ const maxUnresponsive = 2000
 func sanitizeUnresponsive(all []*modelv1.UnresponsiveTask) (out []*modelv1.UnresponsiveTask) {
 	for _, u := range all[:min(len(all), maxUnresponsive)] {
 		if len(u.GetTask()) == id.Size {
-			cause := min(max(u.GetCause(), sickness.Disk), sickness.Container)
+			cause := u.GetCause()
+			if cause < sickness.Disk || cause > sickness.Container {
+				cause = sickness.Container
+			}
 			out = append(out, &modelv1.UnresponsiveTask{Task: u.GetTask(), Cause: cause, ProgramEnded: u.GetProgramEnded(), Stuck: u.GetStuck()})
 		}
 	}

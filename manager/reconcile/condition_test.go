@@ -5,12 +5,19 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const noRuntime = modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
+
+// loseOldRuntime reports a runtime that does not answer as an agent of level 4 does: without its unresponsive tasks.
+func (tc *testCluster) loseOldRuntime(n int) {
+	tc.describe(n, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fourth })
+	tc.setCondition(n, noRuntime)
+}
 
 func onNode(n int, ok func(*store.Task) bool) func(*store.Task) bool {
 	return func(t *store.Task) bool { return t.Node == nodeID(n) && ok(t) }
@@ -29,7 +36,7 @@ func TestConditionReplacesTasksThatHaveNotStarted(t *testing.T) {
 		tc.scale(1, 6)
 		synctest.Wait()
 		tc.wantTasks(1, "assigned to the node, not started", tc.tasks(1, onNode(0, func(t *store.Task) bool { return wanted(t) && !running(t) })))
-		tc.setCondition(0, noRuntime)
+		tc.loseOldRuntime(0)
 		f.up[0] = false // it does not act on its assignments
 		f.settle(synctest.Wait)
 		tc.wantTasks(6, "running", tc.tasks(1, running))
@@ -56,7 +63,7 @@ func TestAnUpdateDoesNotWaitForANodeThatCannotStopTasks(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 6, nil)
 		f.settle(synctest.Wait)
-		tc.setCondition(0, noRuntime)
+		tc.loseOldRuntime(0)
 		f.up[0] = false
 		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		for range 10 {

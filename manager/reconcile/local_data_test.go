@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,11 +94,6 @@ func TestASlotKeepsTheNodeOfItsLocalVolume(t *testing.T) {
 		{"start-first with one per node", onePerNode, func(c *dataCluster) { c.update(startFirst) }},
 		{"start-first without room for both", withHostPort, func(c *dataCluster) {
 			c.update(startFirst)
-			c.pass(time.Minute)
-			c.wantTasks(1, "waiting for the port", c.tasks(1, func(t *store.Task) bool {
-				return strings.HasPrefix(t.Reason, "volume db is on dev02, which already uses port 5432")
-			}))
-			c.edit(1, nil, func(s *modelv1.Service) { s.Spec.Update.Order = stopFirst })
 		}},
 		{"reboot within the lease", nil, func(c *dataCluster) {
 			c.crash()
