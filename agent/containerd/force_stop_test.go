@@ -2,6 +2,7 @@ package containerd_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"syscall"
 	"testing"
@@ -55,4 +56,22 @@ func TestAForcedStopEndsAContainerDuringAHealthCheckWithoutItsShim(t *testing.T)
 	th.awaitOutput(spec, "up")
 	th.stopShim(spec)
 	th.must(c.ForceStop(ctx))
+}
+
+// An operator has deleted the database of containerd, and not rebooted.
+func TestAContainerThatContainerdHasForgottenIsGoneOnlyWithItsProcesses(t *testing.T) {
+	th := newTestHost(t)
+	for name, call := range map[string]func(exec.Controller) error{
+		"Wait":     func(c exec.Controller) error { _, err := c.Wait(th.ctx); return err },
+		"Shutdown": func(c exec.Controller) error { return c.Shutdown(th.ctx) },
+	} {
+		spec, c := th.start(shell("trap 'exit 0' TERM; echo up; while :; do sleep 0.05; done"))
+		th.awaitOutput(spec, "up")
+		direct, ctx := th.containerd()
+		th.must(direct.ContainerService().Delete(ctx, c.ContainerID()))
+		if err := call(c); err != nil && !errors.Is(err, exec.ErrGone) || c.HasProcesses() {
+			t.Errorf("%s: %v, and processes are left: %v; want none", name, err, c.HasProcesses())
+		}
+		th.eventually("the removal", func() bool { return c.Remove(th.ctx) == nil })
+	}
 }

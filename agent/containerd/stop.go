@@ -24,6 +24,9 @@ func (c *controller) Shutdown(ctx context.Context) error {
 		return err
 	}
 	if found == nil {
+		if err := c.stopForgotten(ctx); err != nil {
+			return err
+		}
 		c.releaseImage(ctx)
 		c.releaseEnded(ctx, c.ContainerID()) // a container that never ran has no exit that does it
 		return nil

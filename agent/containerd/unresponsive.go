@@ -120,6 +120,15 @@ func (c *controller) ForceStop(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// stopForgotten stops the processes of a container that containerd does not run any more, as after the loss of its database.
+// The next task of the slot would write beside them.
+func (c *controller) stopForgotten(ctx context.Context) error {
+	if populated, _ := isPopulated(c.processDir(c.spec.Task)); !populated {
+		return nil
+	}
+	return c.ForceStop(ctx)
+}
+
 // signalCgroup sends SIGKILL to all processes of a cgroup, and another signal only to those whose parent is outside of it.
 // The caller checks which ones remain.
 func signalCgroup(dir string, sig syscall.Signal) {

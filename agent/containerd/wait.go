@@ -1,7 +1,9 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -31,6 +33,8 @@ func (c *controller) Wait(ctx context.Context) (exec.Exit, error) {
 			return exec.Exit{}, ctx.Err()
 		case err == nil && end != nil:
 			return *end, nil
+		case errors.Is(err, exec.ErrGone):
+			return exec.Exit{}, cmp.Or(c.stopForgotten(ctx), err)
 		case err != nil && !exec.Unavailable(err):
 			return exec.Exit{}, err
 		}

@@ -91,8 +91,7 @@ func TestWorkerWithFullDiskKeepsTasksAndGetsNoNewOnes(t *testing.T) {
 	})
 }
 
-// TestAWorkerWithoutItsRuntimeGetsNoTasks checks that tasks which had not started there
-// run elsewhere, and that running tasks stay.
+// TestAWorkerWithoutItsRuntimeGetsNoTasks checks that its tasks stay for a minute, and then run elsewhere.
 func TestAWorkerWithoutItsRuntimeGetsNoTasks(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
@@ -102,13 +101,18 @@ func TestAWorkerWithoutItsRuntimeGetsNoTasks(t *testing.T) {
 		before, broken := ids(ms[0].tasks("web", every)), ws[0]
 		broken.containers.SetDown(true)
 
-		ms[0].runsElsewhere(broken, "early", 6, 40*time.Second)
+		ms[0].createFrom(replicated("early", 6), template("app:1"))
+		time.Sleep(30 * time.Second)
 		if got := ms[0].conditions(broken); !slices.Equal(got, []modelv1.NodeConditionType{modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE}) {
 			t.Errorf("the node has the conditions %v, want RUNTIME_UNAVAILABLE only", got)
 		}
 		ms[0].runsElsewhere(broken, "later", 6, 5*time.Second)
 		c.throughout(2*lease, "the node ready and its tasks unchanged", func() bool {
 			return ms[0].state(broken) == ready && slices.Equal(ids(ms[0].tasks("web", every)), before)
+		})
+		c.until(30*time.Second, "all tasks on the other hosts", func() bool {
+			tasks := slices.Concat(ms[0].tasks("web", isRunning), ms[0].tasks("early", isRunning))
+			return len(tasks) == 9 && !slices.ContainsFunc(tasks, on(broken))
 		})
 		broken.containers.SetDown(false)
 		c.until(30*time.Second, "no conditions", func() bool { return len(ms[0].conditions(broken)) == 0 })

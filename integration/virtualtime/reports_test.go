@@ -128,7 +128,7 @@ func oldRequest(task []byte) *dispatchv1.SessionRequest {
 		Reports: &dispatchv1.Reports{Sequence: 1, Reports: []*dispatchv1.TaskReport{
 			{Task: task}, {Task: task, Status: &modelv1.TaskStatus{}}, {Task: task, Status: &modelv1.TaskStatus{State: modelv1.TaskState_TASK_STATE_PREPARING, Error: "no image"}},
 		}},
-		Conditions: &dispatchv1.NodeConditions{},
+		Conditions: &dispatchv1.NodeConditions{UnresponsiveTasks: []*modelv1.UnresponsiveTask{{Task: task, Since: 1}, {Task: former, Stuck: true}}},
 	}
 	for condition := range modelv1.NodeConditionType_name {
 		req.Conditions.Conditions = append(req.Conditions.Conditions, &modelv1.NodeCondition{Type: modelv1.NodeConditionType(condition), Since: 1})

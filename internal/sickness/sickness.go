@@ -81,7 +81,7 @@ func Describe(c modelv1.UnresponsiveTask_Cause) Description {
 		return Description{"disk", "has a disk that does not answer", "look for disk errors with dmesg; repair the disk, or switch the host off"}
 	case Runtime:
 		return Description{"runtime", "has no container runtime",
-			"read the log of the daemon; if the database of containerd is damaged, delete containerd/root in the state directory and reboot"}
+			"read containerd/containerd.log in the state directory; if its database is damaged, delete containerd/root there and reboot"}
 	case Shim:
 		return Description{"shim", "has a container whose shim does not answer", "kill the process containerd-shim-runc-v2 with the id of the task, which ends the task"}
 	}

@@ -24,10 +24,10 @@ func (p *planner) givesUp(t *Task) bool {
 // evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy.
 func (p *planner) evacuate(s *plannedSlot) {
 	t := s.Incumbent
-	if !t.Runs() || !t.Stuck || t.WritesData || p.global() {
+	if !t.Runs() || !t.Stuck || t.WritesData {
 		return
 	}
-	if s.Successor.Placed() || p.replaceable(t) { // the successor can have taken the last room
+	if s.Successor.Placed() && !p.global() || p.replaceable(t) { // the successor can have taken the last room
 		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
 	}
 }

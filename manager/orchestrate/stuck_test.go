@@ -112,3 +112,25 @@ func TestAnUpdateKeepsTheLastProgramUntilAnEndedOneIsReplaced(t *testing.T) {
 		checkHandover(t, tt)
 	}
 }
+
+func TestAGlobalServiceWaitsForItsStuckTask(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "its stop", svc: svc(1, global), tasks: []Task{newTask(1, 0, isStuck, stoppedJustNow)}},
+		{name: "its update", svc: svc(1, global, updating()), tasks: []Task{newTask(1, 0, isStuck), newTask(2, 0, heldSuccessor)}},
+	} {
+		tt.nodes = nodes(nil, drain, drain)
+		checkHandover(t, tt)
+	}
+}
+
+func TestAScaleDownRemovesTheTaskThatMayHaveToLeave(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []handoverCase{
+		{name: "unresponsive", tasks: []Task{newTask(1, 1, isUnresponsive), newTask(2, 2, on(2))}},
+		{name: "drained", nodes: nodes(drainForEver), tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}},
+	} {
+		tt.svc, tt.want = svc(1), "1: remove 1"
+		checkHandover(t, tt)
+	}
+}

@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"testing"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
@@ -100,5 +101,19 @@ func TestAnInterruptionLastsUntilATaskServesOrFails(t *testing.T) {
 				t.Errorf("%s: interrupted: %v, want %v", tt.name, got, want)
 			}
 		}
+	}
+}
+
+func TestStartFirstStopsFirstIfTheNodeWithTheDataHasNoRoom(t *testing.T) {
+	t.Parallel()
+	crowded := func(s *Situation) { s.CrowdsData = func(id.ID) bool { return true } }
+	service := svc(1, updating(), startsFirst)
+	for _, tt := range []handoverCase{
+		{name: "it has none", svc: service, with: crowded, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
+		{name: "nodes hold no tasks", svc: service, with: func(s *Situation) { crowded(s); s.Holds = false }, tasks: []Task{newTask(1, 1)}, want: "1: overlap r2"},
+		{name: "the task has ended", svc: service, with: crowded, tasks: []Task{newTask(1, 1, hasFailed)}, want: "1: overlap r2"},
+		{name: "another policy", svc: svc(1, updating(), noPreparation), with: crowded, tasks: []Task{newTask(1, 1)}, want: "1: stop 1"},
+	} {
+		checkHandover(t, tt)
 	}
 }

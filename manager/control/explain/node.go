@@ -172,7 +172,7 @@ func (e *explainer) conditions(n *modelv1.Node) {
 	for _, c := range sickness.Conditions(n.GetStatus()) {
 		text, _ := schedule.ConditionText(c.GetType())
 		command, more := daemonLog, []string{onMachine}
-		if cause := sickness.OfCondition(c); cause != 0 {
+		if cause := sickness.OfCondition(c); cause != 0 && len(n.GetStatus().GetUnresponsiveTasks()) == 0 { // else they have the repair
 			more = []string{repair(cause), onMachine}
 		}
 		if isDiskPressure(c) {

@@ -28,10 +28,10 @@ func (e *explainer) unresponsive(t *store.Task) reason {
 	switch {
 	case t.Desired > taskstate.Running:
 		next = "its node tries to stop it"
-	case t.Slot == 0:
+	case t.Slot == 0, len(t.Volumes) > 0:
 		next = "it waits for the repair, because it belongs to this node"
 	case !u.GetProgramEnded() && reconcile.WritesData(e.snap, t):
-		next = "it is not replaced while its program may write data; switch the host off to replace it"
+		next = "it is not replaced while its program may write data; if you switch the host off, it is replaced without the data of that host"
 	case !u.GetStuck():
 		next = "if that lasts for a minute, another node can take over"
 	}
