@@ -121,7 +121,7 @@ func TestADrainNamesTheTasksThatItsDeadlineHasStopped(t *testing.T) {
 	s.TasksListed = func() {
 		task.Task.Desired, task.Task.DesiredAt, task.MustLeave = taskstate.Shutdown, s.Nodes[0].Node.GetLeaveBy(), false
 	}
-	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "stopped at the deadline, without a prepared successor: web.1")
+	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "stopped at the deadline, before a successor took over: web.1")
 }
 
 func TestADrainNamesAFailedSuccessorOnceAndEndsWithTheServicesThatAreDown(t *testing.T) {
@@ -140,7 +140,7 @@ func TestADrainNamesAFailedSuccessorOnceAndEndsWithTheServicesThatAreDown(t *tes
 		}
 	}
 	r := updateDev01(t, s, "--availability drain")
-	want := []string{"the successor of web.1 has failed on node dev02: no such image", "without a prepared successor: web.1", "service web is down"}
+	want := []string{"the successor of web.1 has failed on node dev02: no such image", "before a successor took over: web.1", "service web is down"}
 	if r.Code != 0 || !slices.EqualFunc(slices.Collect(strings.Lines(r.Err)), want, strings.Contains) {
 		t.Errorf("got %+v, want a success with the warnings %q", r, want)
 	}

@@ -47,7 +47,7 @@ func (d *drain) wait(ctx context.Context) error {
 	unfinished := d.follow(ctx)
 	defer d.warnOfOutages(ctx)
 	if len(d.late) > 0 {
-		s.Warn("stopped at the deadline, without a prepared successor: " + taskNames(slices.Collect(maps.Values(d.late))))
+		s.Warn("stopped at the deadline, before a successor took over: " + taskNames(slices.Collect(maps.Values(d.late))))
 	}
 	if len(d.unconfirmed) > 0 {
 		s.Warn("node " + d.ref + " does not answer, so these tasks can still run there: " + taskNames(d.unconfirmed))

@@ -23,6 +23,6 @@ func TestAHandoverThatFailsIsNotSilent(t *testing.T) {
 	s.Must("m1", "ctl service create -q --name each --mode global --init --update-monitor 1s alpine sleep 1d")
 	s.Until("m1", "ctl service ls --filter name=each --format '{{.Replicas}}'", "2/2") // w1 has the image
 	s.Must("m1", "ctl node update --availability drain --deadline 8s m1",
-		"the successor of web.1 has failed on node w1: ", "without a prepared successor: web.1", "; see: ctl explain web")
+		"the successor of web.1 has failed on node w1: ", "before a successor took over: web.1", "; see: ctl explain web")
 	s.Must("m1", "ctl service ps -q web", task)
 }
