@@ -2,11 +2,15 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"net"
+	"path/filepath"
 	"time"
 
 	"github.com/skep-project/skep/internal/rpc"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // describe adds the state of the membership to the response of "ctl info".
@@ -59,4 +63,20 @@ func withHint(err error) string {
 		return err.Error() + "; " + hint
 	}
 	return err.Error()
+}
+
+// runtimeConditions returns a condition if the bundled containerd does not listen. In a swarm, the agent checks containerd instead.
+func (n *Node) runtimeConditions(ctx context.Context) []*modelv1.NodeCondition {
+	if n.containerdSocket == "" {
+		return nil
+	}
+	dialer := net.Dialer{Timeout: time.Second}
+	if c, err := dialer.DialContext(ctx, "unix", n.containerdSocket); err == nil {
+		_ = c.Close() // nothing was sent
+		return nil
+	}
+	return []*modelv1.NodeCondition{{
+		Type:    modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE,
+		Message: "containerd does not answer; if this lasts, see " + filepath.Join(n.cfg.StateDir, "containerd", "containerd.log"),
+	}}
 }

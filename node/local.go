@@ -38,7 +38,11 @@ func (l *local) Info(ctx context.Context, _ *localv1.InfoRequest) (*localv1.Info
 	if err := requireLocal(ctx); err != nil {
 		return nil, err
 	}
-	return l.node.info(), nil
+	out := l.node.info()
+	if out.GetState() == localv1.State_STATE_INACTIVE {
+		out.Conditions = l.node.runtimeConditions(ctx)
+	}
+	return out, nil
 }
 
 // info returns the state of this daemon.

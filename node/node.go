@@ -125,6 +125,8 @@ type Node struct {
 	incarnation id.ID
 	boot        []byte
 	commands    chan command
+	// containerdSocket is that of the bundled containerd; empty with another runtime.
+	containerdSocket string
 
 	mu     sync.Mutex // guards the fields below
 	phase  localv1.State
@@ -150,6 +152,7 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 		if containerd, err = n.newSupervisor(); err != nil { // before the daemon counts as started
 			return err
 		}
+		n.containerdSocket = containerd.Address()
 	}
 	socket, told, err := n.listenAll()
 	if err != nil {
