@@ -47,8 +47,21 @@ func (e *explainer) leftData(tasks []*store.Task) {
 	}
 	for _, data := range all {
 		text := fmt.Sprintf("%s: earlier data of volume %s is on %s", display.TaskNames(e.snap, users[data]), data.Volume, e.nodeName(data.Node))
-		e.add(rankNoted, text, "ctl volume ls --size", append(e.places(users[data]),
-			"each node has its own data in a volume without a pin; with volume-opt=pin=true, a task waits for its node")...)
+		e.add(rankNoted, text, "ctl volume ls --size", append(e.places(users[data]), e.returnToData(users[data][0], data)...)...)
+	}
+}
+
+// returnToData returns the steps that bring t back to its data. The pin is last, because it chooses the copy that t uses.
+func (e *explainer) returnToData(t *store.Task, data reconcile.LocalData) []string {
+	const cause = "each node has its own data in a volume without a pin"
+	spec, node := e.snap.Service(t.Service).GetSpec(), e.nodeName(data.Node)
+	if spec.GetReplicated().GetReplicas() != 1 || e.snap.Node(data.Node) == nil { // a constraint would move all replicas, or match no node
+		return []string{cause, "to use that data, copy it from " + defaultVolumesDir + data.Volume + "/_data on " + node}
+	}
+	return []string{
+		cause,
+		fmt.Sprintf("to return to that data when %s is ready and active: ctl service update --constraint-add node.id==%s %s", node, data.Node, spec.GetName()),
+		"only then add volume-opt=pin=true, which pins the copy that the task uses, and remove the constraint afterwards",
 	}
 }
 
