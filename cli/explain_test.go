@@ -120,3 +120,15 @@ func TestExplainWithoutAnObjectBeginsWithTheFullDiskOfTheManager(t *testing.T) {
 	}}
 	check(t, clitest.Run(t, s, "explain"), 0, "dev01: its disk is too full for the log of the swarm\n  all images: 9GiB\n  next: ctl image prune\nNo services yet.\n")
 }
+
+func TestExplainNamesTheHungDiskOfItsManager(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{"explain self", "explain"} {
+		s := clitest.ThreeManagers()
+		s.Explanation = &controlv1.ExplainResponse{Object: "node dev01"}
+		s.Fail = map[string][]error{"Explain self": {rpc.RefuseLeftBehind()}}
+		if r := clitest.Run(t, s, strings.Fields(line)...); !strings.HasPrefix(r.Out, rpc.LeftBehind) || !strings.Contains(r.Out, "another manager") {
+			t.Errorf("%s: got %+v, want the disk and another manager", line, r)
+		}
+	}
+}

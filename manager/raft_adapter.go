@@ -104,6 +104,17 @@ func errLogFailed(failed error) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "%v", failed), "run the command on another manager", &rpcv1.NoQuorum{})
 }
 
+// diskRefusal returns an error if the manager's own disk keeps it from answering.
+func diskRefusal(s consensus.Status) error {
+	if s.Failed != nil {
+		return errLogFailed(s.Failed)
+	}
+	if s.LeftBehind {
+		return rpc.RefuseLeftBehind()
+	}
+	return nil
+}
+
 func (a raftAdapter) isRemoved() bool { return a.cfg.IsRemoved != nil && a.cfg.IsRemoved() }
 
 // noLeader returns the error of a call without a leader. It names the managers that do
@@ -115,8 +126,8 @@ func (a raftAdapter) noLeader() error {
 	default:
 	}
 	s := a.raft.Status()
-	if s.Failed != nil {
-		return errLogFailed(s.Failed)
+	if err := diskRefusal(s); err != nil {
+		return err
 	}
 	if a.isRemoved() {
 		return rpc.RefuseRemoved()

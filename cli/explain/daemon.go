@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -38,6 +39,14 @@ func fault(daemon *localv1.InfoResponse) *controlv1.Finding {
 			"only if the disks of all managers are lost, restore a backup: ctl swarm restore")
 	}
 	return f
+}
+
+// hungDisk explains why a manager has only an old state, although the swarm has a leader.
+func hungDisk() *controlv1.Finding {
+	return &controlv1.Finding{Cause: rpc.LeftBehind, Command: "ctl info", Evidence: []string{
+		"this answer is from its last state: use another manager for the present one",
+		"on its host, look for disk errors with dmesg",
+	}}
 }
 
 // quorum explains why the swarm has no leader. unreachable names the managers that do not respond. daemon is nil

@@ -80,6 +80,7 @@ func ask(ctx context.Context, api *conn.Conn, ref string) (*controlv1.ExplainRes
 		return &controlv1.ExplainResponse{Object: "node " + daemon.GetHostname(), Findings: []*controlv1.Finding{fault(daemon)}}, nil
 	}
 	req, unreachable := &controlv1.ExplainRequest{Ref: ref}, daemon.GetUnreachableManagers()
+	leftBehind := false
 	if !daemon.GetOutOfContact() || len(unreachable) == 0 { // the call waits for a leader, so skip it if the cause is known
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.Explain, req)
 		refusal := rpc.RefusalOf(err)
@@ -89,11 +90,15 @@ func ask(ctx context.Context, api *conn.Conn, ref string) (*controlv1.ExplainRes
 		if refusal.GetNoQuorum() == nil {
 			return resp, err
 		}
-		unreachable = refusal.GetNoQuorum().GetUnreachable()
+		unreachable, leftBehind = refusal.GetNoQuorum().GetUnreachable(), rpc.IsLeftBehind(err)
 	}
 	resp, err := conn.Read(rpc.Stale(ctx), api, controlv1.ControlClient.Explain, req)
 	if err != nil {
 		return nil, err
+	}
+	if leftBehind {
+		resp.Findings = slices.Insert(resp.GetFindings(), 0, hungDisk())
+		return resp, nil
 	}
 	last, _ := conn.Read(rpc.Stale(ctx), api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{}) // only for advice
 	resp.Findings = slices.Insert(resp.GetFindings(), 0, quorum(unreachable, daemon, last))

@@ -16,7 +16,7 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// explainSwarm prints the first two lines of the web page. A full disk of the answering manager comes before them.
+// explainSwarm prints the first two lines of the web page. A full or hung disk of the answering manager comes before them.
 func explainSwarm(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	client := conn.NewClient(c, api.Streams())
 	defer client.Close()
@@ -28,19 +28,22 @@ func explainSwarm(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	if unanswered && slices.ContainsFunc(swarm.Failures, func(f state.Failure) bool { return rpc.RefusalOf(f.Err) != nil }) {
 		return explainObject(ctx, c, api, "self") // a daemon has answered: it is locked or no manager, or it refuses the user
 	}
-	if err := printSwarm(api.Streams(), c.String("format"), swarm, fullDisk(ctx, api, swarm)); err != nil || !unanswered {
+	if err := printSwarm(api.Streams(), c.String("format"), swarm, diskFaults(ctx, api, swarm)); err != nil || !unanswered {
 		return err
 	}
 	return iostreams.Status(iostreams.ExitUnreachable)
 }
 
-// fullDisk asks the manager about its own disk, because a leader without space cannot store that fact. After an error, the swarm
+// diskFaults asks the manager about its own disk, because a leader without space cannot store that fact. After other errors, the swarm
 // is shown without it.
-func fullDisk(ctx context.Context, api *conn.Conn, swarm *state.Swarm) []*controlv1.Finding {
+func diskFaults(ctx context.Context, api *conn.Conn, swarm *state.Swarm) []*controlv1.Finding {
 	if swarm.InTeams || summary.Swarm(swarm).Level == summary.Alert { // the answer would be refused, or wait for a lost node
 		return nil
 	}
-	resp, _ := conn.Read(ctx, api, controlv1.ControlClient.Explain, &controlv1.ExplainRequest{Ref: "self"})
+	resp, err := conn.Read(ctx, api, controlv1.ControlClient.Explain, &controlv1.ExplainRequest{Ref: "self"})
+	if rpc.IsLeftBehind(err) {
+		return []*controlv1.Finding{hungDisk()}
+	}
 	return slices.DeleteFunc(resp.GetFindings(), func(f *controlv1.Finding) bool { return !hostfault.IsFullDisk(f.GetCause()) })
 }
 

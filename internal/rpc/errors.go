@@ -23,6 +23,9 @@ const NoLeader = "The swarm does not have a leader. It's possible that too few m
 // Removed is the error text of a manager that was removed while it was off.
 const Removed = "this node was removed from the swarm, or joined it after the backup that was restored"
 
+// LeftBehind is the error text of a manager whose disk hangs.
+const LeftBehind = "the disk of this manager does not answer, and the other managers continue without it"
+
 // kindError is an error with its own text and an errdefs kind.
 type kindError struct {
 	kind error
@@ -93,6 +96,16 @@ func RefuseNoLeader(unreachable []string, needed, reachable int) error {
 	return Refuse(Errorf(errdefs.ErrUnavailable, "%s", NoLeader), hint, &rpcv1.NoQuorum{
 		Unreachable: unreachable, Needed: uint32(max(0, needed)), Reachable: uint32(max(0, reachable))})
 }
+
+const leftBehindHint = `run the command on another manager; "ctl info" on this host shows its conditions`
+
+// RefuseLeftBehind returns the error of a manager whose disk hangs while the others commit. Clients try the other managers.
+func RefuseLeftBehind() error {
+	return Refuse(Errorf(errdefs.ErrUnavailable, "%s", LeftBehind), leftBehindHint, &rpcv1.NoQuorum{})
+}
+
+// IsLeftBehind reports whether err is that of RefuseLeftBehind.
+func IsLeftBehind(err error) bool { return HintOf(err) == leftBehindHint }
 
 // RefuseRemoved returns the error of a manager that was removed while it was off. It has no quorum, so clients
 // try the other managers.
