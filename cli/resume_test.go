@@ -1,9 +1,11 @@
 package cli_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -19,5 +21,34 @@ func TestAResumedUpdateThatIsPausedAgainIsReported(t *testing.T) {
 		s.Services[0].Service.Update = &modelv1.UpdateStatus{State: state, Message: "1 task failed"}
 		check(t, clitest.Run(t, s, "service", "update", "-q", "ping"), 1, "ping\n", want)
 		check(t, clitest.Run(t, s, "service", "scale", "-q", "ping=3"), 0, "ping scaled to 3\n", "the update of service ping stays paused")
+	}
+}
+
+func TestAPausedUpdateSaysWhetherItsServiceIsDown(t *testing.T) {
+	t.Parallel()
+	const update, rollback = modelv1.UpdateState_UPDATE_STATE_PAUSED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	for name, tt := range map[string]struct {
+		paused     modelv1.UpdateState
+		state      taskstate.State
+		fallback   uint64
+		down, hint bool
+	}{
+		"a task serves":          {update, taskstate.Running, 0, false, false},
+		"the program has failed": {update, taskstate.Failed, 1, true, true},
+		"the slot cannot return": {update, taskstate.Rejected, 0, true, true},
+		"the slot will return":   {update, taskstate.Rejected, 1, false, false},
+		"a rollback has failed":  {rollback, taskstate.Rejected, 1, true, false},
+	} {
+		s := clitest.ThreeManagers().AddPing()
+		svc := s.Services[0].Service
+		svc.Update = &modelv1.UpdateStatus{State: tt.paused, Message: "1 task failed"}
+		for _, v := range s.Tasks {
+			v.Task.Status.State, v.Task.Memory = tt.state, &modelv1.SlotMemory{FallbackRevision: tt.fallback}
+		}
+		r := clitest.Run(t, s, "service", "update", "-q", "ping")
+		check(t, r, 1, "ping\n", "paused: 1 task failed")
+		if strings.Contains(r.Err, "service ping is down") != tt.down || strings.Contains(r.Err, "ctl service rollback ping") != tt.hint {
+			t.Errorf("%s: got %q; want down %v, rollback %v", name, r.Err, tt.down, tt.hint)
+		}
 	}
 }

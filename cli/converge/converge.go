@@ -55,6 +55,9 @@ func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, id, name string, 
 
 // withHint adds the next command to err, which says that the service name will not converge because of cause.
 func withHint(err, cause error, name string) error {
+	if down, ok := errors.AsType[*progress.DownError](cause); ok && down.CanRollBack {
+		return iostreams.WithHint(err, `"ctl service rollback `+name+`" returns to the former revision`)
+	}
 	if errors.As(cause, new(*progress.RunError)) {
 		return iostreams.WithHint(err, `"ctl service update --force `+name+`" starts another run`)
 	}

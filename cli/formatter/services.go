@@ -71,3 +71,17 @@ func TaskTable(services []*controlv1.ServiceView) Table {
 	}
 	return JobTasks
 }
+
+// ServiceDown follows the name of a service without a running task in messages.
+const ServiceDown = "is down, none of its tasks runs"
+
+// Outages returns a warning for each service that should have a running task and has none. It leaves out jobs.
+func Outages(services []*controlv1.ServiceView) (warnings []string) {
+	for _, v := range services {
+		spec, wanted := v.GetService().GetSpec(), v.GetDesired() > 0 && !v.GetService().GetRemoving()
+		if wanted && v.GetRunning() == 0 && !servicemode.IsJob(spec) {
+			warnings = append(warnings, "service "+spec.GetName()+" "+ServiceDown+"; see: ctl explain "+spec.GetName())
+		}
+	}
+	return warnings
+}

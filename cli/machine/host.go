@@ -26,7 +26,7 @@ type host struct {
 	// payload is the file to install. It is nil if the host has it.
 	payload *payload
 	status  status
-	// stranded has the warnings about tasks that find no other node when the host is drained.
+	// stranded has the warnings about tasks that find no other node when the host is drained, and about services that are then down.
 	stranded []string
 }
 

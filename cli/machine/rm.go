@@ -231,6 +231,7 @@ func unfinishedHint(hosts []*host, member bool) string {
 // removes, so that no task moves twice.
 func (j *job) drain(ctx context.Context, h *host, all []*host) error {
 	before, err := j.workload(ctx, h.node)
+	defer func() { h.stranded = append(h.stranded, j.outages(ctx, before)...) }()
 	for _, later := range all[slices.Index(all, h)+1:] {
 		if err == nil && later.node.GetNode().GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_ACTIVE {
 			_, err = j.api.UpdateNode(ctx, availabilityRequest(later.node, modelv1.Availability_AVAILABILITY_PAUSE))
@@ -253,6 +254,26 @@ func (j *job) drain(ctx context.Context, h *host, all []*host) error {
 		return err
 	}
 	return j.awaitWorkload(ctx, h, before)
+}
+
+// outagesTimeout limits the last look at the services, which can follow the timeout of the drain.
+const outagesTimeout = 5 * time.Second
+
+// outages returns a warning for each service of w without a running task.
+func (j *job) outages(ctx context.Context, w workload) []string {
+	if len(w) == 0 {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), outagesTimeout)
+	defer stop()
+	services, err := j.services(ctx)
+	if err != nil {
+		return []string{fmt.Sprintf("cannot tell whether the services of the node run elsewhere: %v; see: ctl service ls", err)}
+	}
+	return formatter.Outages(slices.DeleteFunc(services, func(v *controlv1.ServiceView) bool {
+		_, used := w[string(v.GetService().GetId())]
+		return !used
+	}))
 }
 
 // beginDrain drains the node of a host. A node that reports no end of a task gets no deadline, because drain does not wait for it.

@@ -99,7 +99,7 @@ func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, 
 		}
 	}
 	for _, v := range services {
-		state, problem := furthest[string(v.GetService().GetId())], "is down, none of its tasks runs"
+		state, problem := furthest[string(v.GetService().GetId())], formatter.ServiceDown
 		if state == taskstate.Running {
 			continue
 		}

@@ -53,7 +53,7 @@ func TestAPausedUpdateNamesTheTaskAndItsError(t *testing.T) {
 	paused.Service.Update.Message = "update paused: task " + formatter.ID(failed.Task.Id) + " was rejected"
 	v := progress.NewView(progress.Goal{Update: true})
 	v.Apply(completeMessage(paused, failed))
-	const want = "service update paused: task ping.1 was rejected: no such image redis:8"
+	const want = "service update paused: task ping.1 was rejected: no such image redis:8; service ping is down, none of its tasks runs"
 	if err := v.Report().Fault; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

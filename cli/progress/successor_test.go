@@ -88,3 +88,14 @@ func TestAnUpdateThatHasLeftANodeOutEndsTheWaitAndNamesIt(t *testing.T) {
 		t.Errorf("got %q, converged %v; want %q and convergence", got, r.Converged, want)
 	}
 }
+
+func TestAServiceThatStartsItsFormerRevisionIsNotReportedAsDown(t *testing.T) {
+	t.Parallel()
+	paused := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_PAUSED)
+	for revision, want := range map[uint64]bool{1: false, 2: true} {
+		err := reportOf(progress.Goal{Update: true}, paused, task(1, revision, taskstate.Running, taskstate.Starting, "")).Fault
+		if err == nil || strings.Contains(err.Error(), "is down") != want {
+			t.Errorf("revision %d: got %v, want down: %v", revision, err, want)
+		}
+	}
+}

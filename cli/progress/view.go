@@ -168,6 +168,9 @@ func (v *View) Report() Report {
 			r.Fault = fmt.Errorf("service update rolled back: %s", phrase.UpdateRolledBack.Trim(message))
 		}
 	}
+	if r.Fault != nil && r.Done < r.Total {
+		r.Fault = v.withOutage(r.Fault)
+	}
 	return r
 }
 

@@ -146,11 +146,16 @@ type rotation struct {
 	api  *conn.Conn
 	ref  string
 	next string // id of the next version
+	// services has the ids of the services that the rotation updates.
+	services []string
 }
 
 // follow shows how one service after the other gets the next version, and returns when the rotation
 // has ended.
 func (r *rotation) follow(ctx context.Context, c *cli.Context, users []*controlv1.FileUser) error {
+	for _, u := range users {
+		r.services = append(r.services, formatter.ID(u.GetService()))
+	}
 	for _, u := range users {
 		updating, err := r.waitForUpdate(ctx, u)
 		if err != nil {
@@ -213,6 +218,15 @@ func (r *rotation) failure(ctx context.Context) error {
 	if formatter.ID(last.GetNext()) != r.next {
 		return iostreams.WithHint(fmt.Errorf("the rotation of %s %s has ended, and another change followed", r.name, r.ref), fmt.Sprintf("show the present version with: ctl %s inspect --pretty %s", r.name, r.ref))
 	}
+	r.warnOfOutages(ctx)
 	return iostreams.WithHint(fmt.Errorf("%s %s was not changed, and its services return to the former version: %s", r.name, r.ref, last.GetMessage()),
 		`"ctl service ps SERVICE --no-trunc" shows why the tasks failed`)
+}
+
+// warnOfOutages names the services of a failed rotation that have no running task.
+func (r *rotation) warnOfOutages(ctx context.Context) {
+	if len(r.services) > 0 {
+		services, _ := conn.ListServices(ctx, r.api, &controlv1.Filter{Ids: r.services}) // the caller reports the failed rotation in any case
+		r.api.Streams().Warnings(formatter.Outages(services))
+	}
 }
