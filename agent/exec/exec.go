@@ -91,7 +91,8 @@ type Controller interface {
 	// task, only the first process counts, because [Guards.End] ends the others.
 	HasProcesses() bool
 	// ForceStop ends the processes of the container without the runtime, by its stop signal and grace period. It returns when
-	// none is left. The exit can be lost. The caller must still call Shutdown.
+	// none is left. A Start whose context has ended cannot run the program afterwards. The exit can be lost.
+	// The caller must still call Shutdown.
 	ForceStop(ctx context.Context) error
 	// Remove deletes the container and all its resources, and kills it if it runs. It
 	// returns nil if there is no container.

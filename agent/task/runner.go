@@ -32,8 +32,6 @@ type Config struct {
 	Desired State
 	// Status is the last known status; nil if there is none.
 	Status *modelv1.TaskStatus
-	// Launched is true if an earlier runner has started the program.
-	Launched bool
 	// Report receives each new state, in order, before the next action. It may block to
 	// make the state durable. Required.
 	Report func(ctx context.Context, status *modelv1.TaskStatus)
@@ -73,7 +71,7 @@ func NewRunner(c Config) *Runner {
 	}
 	return &Runner{
 		name: c.Name, ctrl: c.Controller, report: c.Report, log: c.Log,
-		desired: c.Desired, status: status, started: c.Launched,
+		desired: c.Desired, status: status,
 	}
 }
 

@@ -311,7 +311,7 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 	for t, p := range c.put {
 		p.createdAt, p.batch = time.Now(), c.batch
 		if was := w.tasks[t]; was != nil {
-			p.status, p.acked, p.launched, p.createdAt, p.batch = was.status, was.acked, was.launched, was.createdAt, was.batch
+			p.status, p.acked, p.createdAt, p.batch = was.status, was.acked, was.createdAt, was.batch
 		}
 		w.tasks[t] = p
 	}

@@ -54,22 +54,12 @@ func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskS
 // queueState queues the row of a task's state. The caller holds w.mu, so that rows are
 // queued in the order of the states.
 func (w *Worker) queueState(ctx context.Context, t id.ID, a *assigned) *batch {
-	r, err := row(tableStates, t.Bytes(), &journalv1.Task{Status: a.status, Acknowledged: a.acked, Launched: a.launched})
+	r, err := row(tableStates, t.Bytes(), &journalv1.Task{Status: a.status, Acknowledged: a.acked})
 	if err != nil { // invalid UTF-8 from a runtime cannot be encoded
 		w.cfg.Log.LogAttrs(ctx, slog.LevelError, "encoding a task's state for the journal failed, skipping it", slog.String("task", t.String()), slog.Any("err", err))
 		return w.journal.queue()
 	}
 	return w.journal.queue(r)
-}
-
-// recordLaunch journals that the program of a task has been started, unless its state shows that.
-func (w *Worker) recordLaunch(ctx context.Context, t id.ID) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if a := w.tasks[t]; a != nil && !a.launched && a.status.GetState() == taskstate.Starting {
-		a.launched = true
-		w.queueState(ctx, t, a)
-	}
 }
 
 // Acknowledge records that the managers have committed a task's status.

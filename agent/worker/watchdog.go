@@ -85,7 +85,7 @@ func (w *Worker) watchTasks(ctx context.Context) {
 	wd := watchdog{Worker: w}
 	for sleep(ctx, watchdogTick) {
 		node := wd.nodeFault()
-		wd.publish(ctx, node.cause == sickness.Disk, wd.checkTasks(ctx, node))
+		wd.publish(ctx, node.cause == sickness.Disk, wd.checkTasks(node))
 	}
 }
 
@@ -108,7 +108,7 @@ func (wd *watchdog) nodeFault() fault {
 }
 
 // checkTasks advances the clocks of all tasks, and returns those that are unresponsive.
-func (wd *watchdog) checkTasks(ctx context.Context, node fault) (found []*modelv1.UnresponsiveTask) {
+func (wd *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
 	wd.mu.Lock()
 	runners := maps.Clone(wd.runners)
 	wd.mu.Unlock()
@@ -119,15 +119,12 @@ func (wd *watchdog) checkTasks(ctx context.Context, node fault) (found []*modelv
 			continue
 		}
 		progress := r.runner.Progress()
-		if progress.Launched {
-			wd.recordLaunch(ctx, t)
-		}
 		clocks, unwanted := wd.tickTask(r, progress), desired > taskstate.Complete && progress.Stopping
 		u := clocks.judge(node, unwanted, wd.sinceProgress)
 		if clocks.step.elapsed >= slowStep && !u.GetStuck() {
 			slow[t] = true
 		}
-		if u.GetStuck() && unwanted && !progress.Launching {
+		if u.GetStuck() && unwanted {
 			r.forceStop()
 		}
 		if clocks.step.runs {

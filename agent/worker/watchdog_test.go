@@ -81,13 +81,14 @@ func TestATaskWithASilentShimIsStoppedWithoutIt(t *testing.T) {
 	})
 }
 
-func TestAStartWithoutAnAnswerIsNeverReportedAsEnded(t *testing.T) {
+func TestAStartWithoutAnAnswerEndsOnlyByAStop(t *testing.T) {
 	withFixture(t, func(_ *testing.T, f *fixture) {
 		f.host.Hang(exectest.Starts | exectest.Stops)
 		task := f.runOne()
-		f.apply(f.complete(6, f.put(task, 4, taskstate.Shutdown)))
 		f.wantAfter(time.Hour, "container stuck")
-		f.wantLast("while it can still start", task, taskstate.Starting)
+		f.apply(f.complete(6, f.put(task, 4, taskstate.Shutdown)))
+		f.wantAfter(2*time.Second, "")
+		f.wantLast("after the stop", task, taskstate.Shutdown)
 	})
 }
 

@@ -124,7 +124,6 @@ type assigned struct {
 	template   *dispatchv1.Template
 	status     *modelv1.TaskStatus // nil while the state is unknown
 	acked      bool
-	launched   bool // see recordLaunch
 	// createdAt is the time of the assignment, or that of the container's creation if the worker has adopted it.
 	createdAt time.Time
 	batch     *batch // has the first assignment; nil if the journal had it
@@ -200,7 +199,7 @@ func (w *Worker) restore(c contents) error {
 		}
 		w.tasks[t] = &assigned{
 			assignment: a, template: c.templates[k],
-			status: c.states[t].GetStatus(), acked: c.states[t].GetAcknowledged(), launched: c.states[t].GetLaunched(), createdAt: time.Now(),
+			status: c.states[t].GetStatus(), acked: c.states[t].GetAcknowledged(), createdAt: time.Now(),
 		}
 	}
 	if err := w.restoreNetworks(c.networks); err != nil {
@@ -322,7 +321,7 @@ func (w *Worker) start(ctx context.Context, all *sync.WaitGroup, t id.ID, a *ass
 	controller := continuing{w.cfg.Runtime.Task(spec), func() bool { return w.onlyContinues(t) }}
 	r := &running{controller: controller, spec: spec, late: w.held, stop: stop, done: make(chan struct{}), runner: task.NewRunner(task.Config{
 		Name: spec.Name(), Controller: controller,
-		Desired: a.assignment.GetDesired(), Status: a.status, Launched: a.launched, Log: w.cfg.Log,
+		Desired: a.assignment.GetDesired(), Status: a.status, Log: w.cfg.Log,
 		Report: func(ctx context.Context, s *modelv1.TaskStatus) { w.report(ctx, t, s) },
 	})}
 	r.forceStop = sync.OnceFunc(func() { all.Go(func() { w.forceStop(ctx, t, controller) }) })

@@ -37,6 +37,7 @@ func (h *sickCase) setScript(script func(exec.Spec) exectest.Script) {
 
 // run creates a service, and returns the task of its first slot with its host.
 func (h *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (id.ID, *host) {
+	h.pass(time.Second) // until each node has described itself
 	h.manager.createFrom(spec, tpl)
 	h.pass(20 * time.Second)
 	t := h.manager.tasks(spec.GetName(), func(v *taskView) bool { return v.GetTask().GetSlot() <= 1 })[0].GetTask()

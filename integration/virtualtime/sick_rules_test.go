@@ -22,6 +22,9 @@ type sickRules struct {
 	disturbedAt, blindUntil time.Time
 	// wellSince has the time since which a host is neither sick nor drained.
 	wellSince map[*host]time.Time
+	sickFor   map[*host]time.Duration
+	// mayLeave has the slots whose home has been drained, or sick for a minute.
+	mayLeave map[slot]bool
 	// ranAt has the last time at which the program of a task ran, and home the last host on which that of a slot did.
 	ranAt map[id.ID]time.Time
 	home  map[slot]*host
@@ -30,7 +33,10 @@ type sickRules struct {
 func newSickRules(c *cluster) *sickRules {
 	j := &judge{c: c, reported: make(map[[2]string]bool)}
 	c.observer = j
-	return &sickRules{judge: j, sick: map[*host]bool{}, wellSince: map[*host]time.Time{}, ranAt: map[id.ID]time.Time{}, home: map[slot]*host{}, disturbedAt: time.Now()}
+	return &sickRules{
+		sickFor: map[*host]time.Duration{}, mayLeave: map[slot]bool{},
+		judge: j, sick: map[*host]bool{}, wellSince: map[*host]time.Time{}, ranAt: map[id.ID]time.Time{}, home: map[slot]*host{}, disturbedAt: time.Now(),
+	}
 }
 
 func (r *sickRules) disturb(format string, args ...any) {
@@ -65,6 +71,9 @@ func (r *sickRules) pass(d time.Duration) {
 		time.Sleep(500 * time.Millisecond)
 		synctest.Wait()
 		for _, w := range r.c.hosts {
+			if r.sickFor[w] += 500 * time.Millisecond; !r.sick[w] {
+				r.sickFor[w] = 0
+			}
 			if r.sick[w] || w == r.drained {
 				r.wellSince[w] = time.Now()
 			}
@@ -114,6 +123,9 @@ func (r *sickRules) checkStops(c commit) {
 
 func (r *sickRules) checkPrograms() {
 	s, writers := r.state(), make(map[slot]bool)
+	for sl, home := range r.home {
+		r.mayLeave[sl] = r.mayLeave[sl] || home == r.drained || r.sickFor[home] > 55*time.Second
+	}
 	for task, w := range r.programs() {
 		t := s.Task(task)
 		if r.ranAt[task] = time.Now(); t == nil || !writesData(s, t) {
@@ -122,9 +134,10 @@ func (r *sickRules) checkPrograms() {
 		sl := slotOf(t)
 		r.require(!writers[sl], "a slot with data never runs twice", t)
 		if home := r.home[sl]; home != nil && home != w && strings.HasPrefix(sl.name(s), "db") {
-			r.require(!r.wellSince[home].IsZero(), "a task stays with its data", t)
+			r.require(r.mayLeave[sl], "a task stays with its data", t)
 		}
 		r.require(len(t.Volumes) == 0 || w == cmp.Or(r.home[sl], w), "a pinned volume waits", t)
+		r.mayLeave[sl] = r.mayLeave[sl] && r.home[sl] == w
 		writers[sl], r.home[sl] = true, w
 	}
 }
@@ -138,12 +151,13 @@ func (r *sickRules) checkEndedPrograms() {
 			r.require(slotOf(t).has(s, runs), "a slot runs again within 90 s", t)
 		}
 		ranAt, ran := r.ranAt[t.ID]
-		if !ran || !serves(s, t) || time.Since(ranAt) < 5*time.Second || time.Now().Before(r.blindUntil) {
+		served := min(time.Since(ranAt), time.Since(time.Unix(0, t.RanAt))) // a hung start is reported late, also of an ended program
+		if !ran || !serves(s, t) || served < 5*time.Second || time.Now().Before(r.blindUntil) {
 			continue
 		}
 		r.require(sickness.OfTask(s.Node(t.Node).GetStatus(), t.ID).GetProgramEnded(), "an ended program gets no connections after 5 s", t)
 		if replaceable := t.Slot != 0 && len(t.Volumes) == 0 && 2*len(r.sick) < len(r.c.hosts); replaceable && rested {
-			r.require(time.Since(ranAt) < 80*time.Second, "an ended program is replaced in time", t)
+			r.require(served < 80*time.Second, "an ended program is replaced in time", t)
 		}
 	}
 }

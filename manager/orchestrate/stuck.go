@@ -6,7 +6,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
-// givesUp reports whether t is stuck, and its slot goes on without it. A task whose program may run stays if it writes data,
+// givesUp reports whether t is stuck, and its slot goes on without it. A running task stays if it writes data,
 // and a task that may serve stays until its successor does, see evacuate. A global service has no other node for a task.
 func (p *planner) givesUp(t *Task) bool {
 	switch {
@@ -14,8 +14,8 @@ func (p *planner) givesUp(t *Task) bool {
 		return false
 	case !t.Wanted(), t.Role != roleIncumbent:
 		return true
-	case t.ProgramEnded, t.Observed < taskstate.Starting:
-	case t.WritesData, t.Observed == taskstate.Running && t.Run == 0:
+	case t.ProgramEnded, t.Observed < taskstate.Running:
+	case t.WritesData, t.Run == 0:
 		return false
 	}
 	return p.replaceable(t)

@@ -47,7 +47,7 @@ func TestAStuckTaskWithDataIsReplacedOnlyAfterItsEnd(t *testing.T) {
 	for _, tt := range []handoverCase{
 		{name: "it runs", svc: svc(1),
 			tasks: []Task{newTask(1, 1, isStuck, writesData)}},
-		{name: "it may have started", svc: svc(1),
+		{name: "it may have started", svc: svc(1), want: "1: stop 1",
 			tasks: []Task{newTask(1, 1, isStuck, writesData, isStarting)}},
 		{name: "it may start", svc: svc(1), want: "1: stop 1",
 			tasks: []Task{newTask(1, 1, isStuck, writesData, isPreparing)}},

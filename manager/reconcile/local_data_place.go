@@ -2,11 +2,9 @@ package reconcile
 
 import (
 	"slices"
-	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
-	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/schedule"
@@ -31,11 +29,20 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 		return placement{}, false
 	}
 	g.DataNode = data.Node
+	if f.startsNothing() && sp.gaveUp(tasks) {
+		return placement{}, false
+	}
 	old, last := sp.predecessorOf(g, r), sp.predecessor(sp.id, slotKey{slot: r.slot}, true)
+	if last == nil {
+		last = sp.heldRoom(tasks)
+		old = last
+	}
 	fitsAfterLast := last != nil && last.Node == data.Node && sp.scheduler().AcceptsInPlaceOf(g, *last)
 	reason, lacksResources := sp.scheduler().Refusal(g, data.Node)
-	switch {
-	case reason == "", fitsAfterLast && r.held:
+	switch fits := reason == "" || fitsAfterLast; {
+	case fits && f.startsNothing() && slices.ContainsFunc(tasks, sp.staysRunning): // a successor would only get stuck
+		reason = f.plan.Condition
+	case reason == "", fitsAfterLast && old != nil:
 		sp.vacate(g, old)
 		return sp.placeOn(g, number, data.Node, old, o), true
 	case fitsAfterLast:
@@ -46,7 +53,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 			return placement{node: data.Node, attachments: sp.attach(sp.templateNetworks(number))}, true
 		}
 		reason += ", until the former task has stopped; an update needs the order stop-first"
-	case !sp.awaitsRecovery(g, f, last, o):
+	case !g.AwaitsContact(f.place):
 		return placement{}, false
 	}
 	reason = phrase.VolumeOn(data.Volume, f.plan.Name) + ", which " + reason
@@ -54,26 +61,35 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 	return placement{reason: reason}, true
 }
 
-// awaitsRecovery reports whether a task waits for the node with its data. It does while that node is not connected, and while
-// it has a condition that is new, or beside which last, the former task of the slot, goes on.
-func (sp *servicePlanner) awaitsRecovery(g *schedule.Group, f *nodeFacts, last *schedule.Predecessor, o *outcome) bool {
-	n, until := f.place, time.Unix(0, f.faultySince).Add(sickness.StuckAfter)
-	if !f.startsNothing() {
-		return g.AwaitsContact(n)
+// gaveUp reports whether the last placed incumbent among tasks, those of one slot, is replaced because of its node.
+func (sp *servicePlanner) gaveUp(tasks []*store.Task) bool {
+	for _, t := range slices.Backward(tasks) {
+		if !t.Node.IsZero() && !t.Held() && t.Role != modelv1.TaskRole_TASK_ROLE_OVERLAPPING {
+			planned := sp.planTask(t)
+			return !planned.Wanted() && t.Reason != "" || planned.Stuck && (sp.changed[t.ID] || !planned.WritesData)
+		}
 	}
-	if until.After(sp.now) {
-		o.wakeAt(until)
-	} else if last == nil || !last.Wanted {
-		return false
+	return false
+}
+
+func (sp *servicePlanner) staysRunning(t *store.Task) bool {
+	return t.HoldsReplica() && t.Observed == taskstate.Running && !sp.changed[t.ID]
+}
+
+// heldRoom returns the room of the held successor among tasks, or nil. A task that restarts meanwhile shares it.
+func (sp *servicePlanner) heldRoom(tasks []*store.Task) *schedule.Predecessor {
+	for _, t := range tasks {
+		if t.Held() && t.HoldsReplica() && !t.Node.IsZero() {
+			return &schedule.Predecessor{Node: t.Node, Reserve: sp.group(revision{sp.id, t.Revision}).Reserve, Wanted: true}
+		}
 	}
-	n.Condition = 0
-	return g.Refusal(&n) == "" || g.AwaitsContact(n)
+	return nil
 }
 
 // crowdsData returns the result for orchestrate.Situation.CrowdsData.
 func (sp *servicePlanner) crowdsData(task id.ID) bool {
 	t := sp.snap.Task(task)
-	if len(LocalVolumes(sp.snap, t)) == 0 || sp.mustLeave(t) {
+	if len(LocalVolumes(sp.snap, t)) == 0 || lastData(sp.snap, sp.service.GetTarget(), []*store.Task{t}).Node.IsZero() || sp.mustLeave(t) {
 		return false
 	}
 	g := *sp.group(revision{sp.id, sp.service.GetTarget()})

@@ -15,7 +15,10 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const diskPressure = modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+const (
+	diskPressure      = modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+	journalUnwritable = modelv1.NodeConditionType_NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE
+)
 
 // faulty reports whether the node may be unable to start or stop a task. A node with little disk space still tries, and reports.
 func (f *nodeFacts) faulty() bool { return f != nil && (f.sick != nil || f.startsNothing()) }
@@ -32,7 +35,11 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 	}
 	u := sickness.OfTask(f.sick, t.ID)
 	endedWithHost := u.GetProgramEnded() && t.ObservedAt < f.rebooted && u.GetCause() != sickness.Container // else the runtime will report
-	planned.Stuck = u.GetStuck() || endedWithHost || r.stuckByCondition(f, t)
+	early := endedWithHost || r.stuckByCondition(f, t)
+	if len(LocalVolumes(r.snap, t)) > 0 && r.reportsTasks(f) && f.place.Condition != journalUnwritable {
+		early = false // it would leave its data
+	}
+	planned.Stuck = u.GetStuck() || early
 	planned.Unresponsive, planned.ProgramEnded = u != nil || planned.Stuck, u.GetProgramEnded()
 	confirmsStops := f.place.FeatureLevel >= featurelevel.Fifth // also without its runtime
 	planned.WritesData = WritesData(r.snap, t) && (confirmsStops || t.Observed >= taskstate.Starting)
@@ -41,15 +48,18 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 // stuckByCondition covers what agents do not report for each task: a journal with errors, assignments that are not applied, and
 // all faults below feature level 5.
 func (r *round) stuckByCondition(f *nodeFacts, t *store.Task) bool {
-	reportsTasks := min(f.place.FeatureLevel, r.snap.FeatureLevel()) >= featurelevel.Fifth
 	switch sick := f.hasCause(sickness.Disk, sickness.Runtime); {
-	case !f.startsNothing(), sick && reportsTasks:
+	case !f.startsNothing(), sick && r.reportsTasks(f):
 		return false
 	case t.Observed < taskstate.Starting:
 		return true
 	default:
 		return sick && t.Desired > taskstate.Running
 	}
+}
+
+func (r *round) reportsTasks(f *nodeFacts) bool {
+	return min(f.place.FeatureLevel, r.snap.FeatureLevel()) >= featurelevel.Fifth
 }
 
 func (f *nodeFacts) hasCause(causes ...modelv1.UnresponsiveTask_Cause) bool {

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"net/netip"
@@ -61,8 +60,6 @@ type nodeFacts struct {
 	// sick is the status of a sick node, else nil.
 	sick  *modelv1.NodeStatus
 	cause modelv1.UnresponsiveTask_Cause
-	// faultySince is the start of the oldest condition other than a full disk.
-	faultySince int64
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -100,11 +97,6 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	}
 	if f.cause = sickness.OfNode(n.GetStatus()); f.cause != 0 {
 		f.sick, f.plan.Sickness = n.GetStatus(), sickness.Describe(f.cause).Text
-	}
-	for _, c := range n.GetStatus().GetConditions() {
-		if c.GetType() != diskPressure {
-			f.faultySince = min(cmp.Or(f.faultySince, c.GetSince()), c.GetSince())
-		}
 	}
 	if f.place.Condition != 0 {
 		f.plan.Condition, _ = schedule.ConditionText(f.place.Condition)

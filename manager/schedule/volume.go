@@ -41,12 +41,6 @@ var volumeFilter = &filter{
 	},
 }
 
-// toleratesCondition reports whether n is only short of disk space, and has the data of the group. The space can still be enough.
-func (g *Group) toleratesCondition(n *Node) bool {
-	hasData := g.DataNode == n.ID || slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
-	return hasData && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
-}
-
 // volumeRefusal returns why the pinned volumes of the group do not allow a task on n, or "".
 func (g *Group) volumeRefusal(n *Node) string {
 	for _, v := range g.Volumes {
@@ -96,4 +90,11 @@ func nodeWith(nodes []*nodeLoad, x id.ID) *nodeLoad {
 		}
 	}
 	return nil
+}
+
+// toleratesCondition reports whether n gets a task of the group despite its condition, because it has the data. A task with a
+// pinned volume can wait for the node instead, so it tries only if disk space is short.
+func (g *Group) toleratesCondition(n *Node) bool {
+	hasPin := slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
+	return g.DataNode == n.ID || hasPin && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
 }

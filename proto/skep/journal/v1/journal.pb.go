@@ -10,14 +10,16 @@
 package journalv1
 
 import (
-	v1 "github.com/skep-project/skep/proto/skep/ca/v1"
-	v11 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	v12 "github.com/skep-project/skep/proto/skep/model/v1"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+
+	v1 "github.com/skep-project/skep/proto/skep/ca/v1"
+	v11 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	v12 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
@@ -130,9 +132,7 @@ type Task struct {
 	// The last state that the agent has synced to disk.
 	Status *v12.TaskStatus `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
 	// The managers have committed this state, so the agent does not report it again.
-	Acknowledged bool `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
-	// The program of a task in the state STARTING has been started, and waits for its health check.
-	Launched      bool `protobuf:"varint,4,opt,name=launched,proto3" json:"launched,omitempty"`
+	Acknowledged  bool `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -184,13 +184,6 @@ func (x *Task) GetStatus() *v12.TaskStatus {
 func (x *Task) GetAcknowledged() bool {
 	if x != nil {
 		return x.Acknowledged
-	}
-	return false
-}
-
-func (x *Task) GetLaunched() bool {
-	if x != nil {
-		return x.Launched
 	}
 	return false
 }
@@ -271,14 +264,13 @@ const file_skep_journal_v1_journal_proto_rawDesc = "" +
 	"\ahistory\x18\x04 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x18\n" +
 	"\asession\x18\x06 \x01(\x04R\asession\x123\n" +
-	"\bmanagers\x18\a \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"\xb7\x01\n" +
+	"\bmanagers\x18\a \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"\x9b\x01\n" +
 	"\x04Task\x12<\n" +
 	"\n" +
 	"assignment\x18\x01 \x01(\v2\x1c.skep.dispatch.v1.AssignmentR\n" +
 	"assignment\x121\n" +
 	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\x12\"\n" +
-	"\facknowledged\x18\x03 \x01(\bR\facknowledged\x12\x1a\n" +
-	"\blaunched\x18\x04 \x01(\bR\blaunched\"p\n" +
+	"\facknowledged\x18\x03 \x01(\bR\facknowledged\"p\n" +
 	"\bNetworks\x12\x18\n" +
 	"\ahistory\x18\x01 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x124\n" +
