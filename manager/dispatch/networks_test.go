@@ -32,7 +32,7 @@ func TestEveryNodeReceivesThePublishedPorts(t *testing.T) {
 			t.Helper()
 			want := &dispatchv1.NetworkState{
 				ChangedAt: changedAt,
-				DataPath:  &dispatchv1.DataPath{Number: number, Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD, Port: 51820},
+				DataPath:  &dispatchv1.DataPath{Number: number, Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD, Port: 51820, ResetAfter: 2e9},
 				Peers:     []*dispatchv1.NetworkPeer{{Number: 8, Address: "10.9.0.2", WireguardKey: []byte("key of 10.9.0.2")}},
 				Services:  []*dispatchv1.NetworkService{{Id: clustertest.ID(50).Bytes(), Name: "ping", Ports: clustertest.PublishedPorts(8080)}},
 				Tasks: []*dispatchv1.NetworkTask{{

@@ -72,7 +72,7 @@ func (i *Inspection) NeedsKernel() bool { return i.reason == "" && i.state.Needs
 
 // Compare finds the differences between the plan and the kernel. silent contains the nodes that do not answer, and failed
 // is the error of the last change.
-func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[overlay.Number]time.Time, failed error) {
+func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[overlay.Number]overlay.Outage, failed error) {
 	i.want, i.have = want, have
 	if i.destination.ipv6 {
 		i.reason = have.withoutIPv6(i.destination)

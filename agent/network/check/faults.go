@@ -332,10 +332,10 @@ func nameOf(s *state.State, a netip.Addr) string {
 }
 
 // silenceFaults describes the silent nodes, except those that have a fault already.
-func silenceFaults(s *state.State, silent map[overlay.Number]time.Time, have []fault, now time.Time) (faults []fault) {
+func silenceFaults(s *state.State, silent map[overlay.Number]overlay.Outage, have []fault, now time.Time) (faults []fault) {
 	for _, n := range slices.Sorted(maps.Keys(silent)) {
 		if !slices.ContainsFunc(have, func(f fault) bool { return f.node == n || f.node == otherNodes }) {
-			text := fmt.Sprintf("%s has not answered for %s: new connections to services avoid it", s.NodeName(n), now.Sub(silent[n]).Round(time.Second))
+			text := fmt.Sprintf("%s has not answered for %s: new connections to services avoid it", s.NodeName(n), now.Sub(silent[n].Since).Round(time.Second))
 			faults = append(faults, fault{text: text, node: n})
 		}
 	}

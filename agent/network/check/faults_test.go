@@ -128,7 +128,7 @@ func TestCheckNamesSilentNodesOnce(t *testing.T) {
 	in, _ := networktest.Example()
 	s := networktest.Parse(t, in.StateOf(2))
 	now := time.Unix(1000, 0)
-	silent := map[overlay.Number]time.Time{1: now.Add(-14 * time.Second), 3: now.Add(-time.Hour)}
+	silent := map[overlay.Number]overlay.Outage{1: {Since: now.Add(-14 * time.Second)}, 3: {Since: now.Add(-time.Hour)}}
 	got := silenceFaults(s, silent, []fault{{text: "node 3 has a fault", node: 3}}, now)
 	want := []fault{{text: "node 1 (10.99.0.11) has not answered for 14s: new connections to services avoid it", node: 1}}
 	if !slices.Equal(got, want) {

@@ -3,10 +3,10 @@
 //
 // Call [Contacts.Exchange], read the result with Silent, wait as long as Pause returns, and repeat.
 //
-// The caller chooses the nodes to ask. Package plan leaves the backends on silent nodes out.
+// The caller chooses the nodes to ask. Package state takes the tasks of silent nodes out of service.
 //
 // Invariants:
-//   - A node that has never answered is not silent.
+//   - An answer counts for the sender of its frame, which WireGuard has authenticated.
 //   - A pause of this process or machine does not count as the silence of other nodes.
 package liveness
 

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 	"google.golang.org/protobuf/proto"
@@ -22,6 +23,7 @@ type Swarm struct {
 	Encryption      modelv1.DataPathEncryption
 	Port, MTU       uint32 // of the packets between hosts, 0 for the default
 	ChecksAddresses bool
+	ResetAfter      time.Duration
 	Hosts           map[uint32]string
 	IPv6            map[uint32]string // the other addresses of some hosts
 	Networks        []*dispatchv1.Network
@@ -66,7 +68,7 @@ func publicBytes(private sealed.Secret) []byte {
 // StateOf returns the state that the managers send to a node.
 func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 	out := &dispatchv1.NetworkState{
-		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU, ChecksAddresses: s.ChecksAddresses},
+		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU, ChecksAddresses: s.ChecksAddresses, ResetAfter: int64(s.ResetAfter)},
 		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services, Teams: s.Teams, Hosts: s.AllHosts,
 	}
 	if s.PortsOnly[node] {

@@ -47,7 +47,7 @@ func (b *Basis) Plan() Plans {
 
 // HasHostOf reports whether packets leave and reach the host in the same way for both.
 func (b *Basis) HasHostOf(other *Basis) bool {
-	return b.Underlay.equal(other.Underlay) && reflect.DeepEqual(b.IPv6, other.IPv6)
+	return reflect.DeepEqual(b.Underlay, other.Underlay) && reflect.DeepEqual(b.IPv6, other.IPv6)
 }
 
 // LocalAddresses returns the addresses of the attached containers.
@@ -148,12 +148,6 @@ func (b *Basis) changes(next *Basis) (services map[id.ID]none, onlyServices bool
 		}
 	}
 	return services, onlyServices && b.Key.Equal(next.Key) && b.HasHostOf(next)
-}
-
-func (u Underlay) equal(other Underlay) bool {
-	sameSilent := maps.Equal(u.Silent, other.Silent)
-	u.Silent, other.Silent = nil, nil
-	return sameSilent && reflect.DeepEqual(u, other)
 }
 
 // HasRoutesOf reports whether two plans differ only in their rules.

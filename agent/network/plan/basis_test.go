@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
@@ -70,10 +69,9 @@ func drawBasis(t *rapid.T, s *state.State, last *Basis) *Basis {
 	if rapid.Bool().Draw(t, "a container without a task") {
 		next.Attached[id.New()] = true
 	}
-	if rapid.IntRange(0, 3).Draw(t, "change of the silent nodes") == 0 {
-		next.Underlay.Silent = map[overlay.Number]time.Time{}
+	if rapid.IntRange(0, 3).Draw(t, "a node is silent") < 2 {
 		if n := overlay.Number(rapid.IntRange(1, 3).Draw(t, "silent node")); n != s.Self {
-			next.Underlay.Silent[n] = time.Unix(1, 0)
+			next.State = s.Avoiding(map[overlay.Number]overlay.Outage{n: {Lost: rapid.Bool().Draw(t, "lost")}}, next.Attached)
 		}
 	}
 	return next
@@ -96,15 +94,17 @@ func TestAChangeOfSomeServicesGivesTheSameObjectsAsAFreshPlan(t *testing.T) {
 			}
 		}
 		drawSecondNetworks(t, in)
+		var parsed *state.State
 		for i := range rapid.IntRange(2, 8).Draw(t, "states") {
 			if i > 0 {
 				in = networktest.DrawChange(t, in)
 			}
-			s, err := state.Parse(in, last.State, false)
+			s, err := state.Parse(in, parsed, false)
 			if err != nil {
 				t.Fatal(err)
 			}
 			next := drawBasis(t, s, last)
+			parsed, s = s, next.State
 			o := planIPv4(s, next.Attached, next.Underlay)
 			want := Plans{o, planIPv6(s, o, next.Underlay, next.IPv6)}
 			if last.State != nil {
@@ -132,11 +132,8 @@ func TestAChangeOfSomeServicesGivesTheSameObjectsAsAFreshPlan(t *testing.T) {
 
 func TestOtherChangesNeedAComparisonOfAllObjects(t *testing.T) {
 	for name, change := range map[string]func(s *networktest.Swarm, next *Basis){
-		"":        func(*networktest.Swarm, *Basis) {},
-		"the key": func(_ *networktest.Swarm, next *Basis) { next.Key = networktest.Key(2) },
-		"a silent node": func(_ *networktest.Swarm, next *Basis) {
-			next.Underlay.Silent = map[overlay.Number]time.Time{3: time.Unix(1, 0)}
-		},
+		"":                           func(*networktest.Swarm, *Basis) {},
+		"the key":                    func(_ *networktest.Swarm, next *Basis) { next.Key = networktest.Key(2) },
 		"the MTU of the host":        func(_ *networktest.Swarm, next *Basis) { next.Underlay.MTU-- },
 		"the MTU of the swarm":       func(s *networktest.Swarm, _ *Basis) { s.MTU = 1400 },
 		"the links of the host":      func(_ *networktest.Swarm, next *Basis) { next.Underlay.Links = []string{"eth1"} },

@@ -125,7 +125,7 @@ func (o *Objects) addIPv6Containers(s *state.State, from Objects) {
 			if successor, has := from.Router.Elements[Element{"draining", address.String()}]; has {
 				o.Router.Elements[Element{"draining", a.String()}] = elementToIPv6(successor)
 			}
-			if to, has := from.Routes[hostRoute(address)]; has {
+			if to, has := from.Routes[hostRoute(address)]; has && !t.Lost { // the rules refuse an address without a route
 				o.Routes[RouteKey{TableMain, netip.PrefixFrom(a, a.BitLen()), IPv6Metric}] = Hop{to.Link, containerip.ToIPv6(to.Via)}
 			}
 			if isHere {

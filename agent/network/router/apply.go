@@ -127,7 +127,7 @@ func (r *Router) prepareHost(host *kernel, s *state.State) (u plan.Underlay, clo
 	if err != nil {
 		return u, nil, fmt.Errorf("forward packets of the host: %w", err)
 	}
-	r.hostSettings, u.RouterOnly, u.Silent = f.settings, f.routerOnly, r.silent
+	r.hostSettings, u.RouterOnly = f.settings, f.routerOnly
 	return u, f.closed, nil
 }
 

@@ -51,7 +51,7 @@ func (r *Router) cleanUp() (err error) {
 	}
 	router, err := r.lastingKernel()
 	if err == nil {
-		err = errors.Join(r.deleteFlowsOf(router, c), router.deleteUnanswered(c.silent), r.deletePortFlowsOf(router, c))
+		err = errors.Join(router.deleteUnanswered(c.silent), r.deleteFlowsOf(router, c), r.deletePortFlowsOf(router, c))
 	}
 	if err != nil {
 		r.last = nil

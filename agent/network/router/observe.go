@@ -59,7 +59,7 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	if err != nil {
 		return want, err
 	}
-	have.Links, u.Silent = map[string]int{}, r.silent
+	have.Links = map[string]int{}
 	observeLink(have, link)
 	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err

@@ -113,8 +113,6 @@ type Router struct {
 	// nextKeys contains the keys to which other hosts have not changed yet.
 	nextKeys map[wgtypes.Key]none
 	silences overlay.Silences // of the kernel's WireGuard
-	// silent contains the nodes whose backends the last update has left out.
-	silent map[overlay.Number]time.Time
 	// legacyTables is the result of nftables.LegacyTables before the last change of legacy iptables, and legacyErr why that
 	// change has failed; empty if it has not.
 	legacyTables, legacyErr string

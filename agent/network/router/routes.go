@@ -119,12 +119,13 @@ func (l *linkIndexes) of(name string) int {
 }
 
 // addBackends adds the missing routes to containers of other nodes. Call it before a change of the rules,
-// which can send connections there at once. It replaces no route: until that change, the rules can need
+// which can send connections there at once. It replaces only refusals: until that change, the rules can need
 // the former one.
 func (k *kernel) addBackends(want, have plan.Objects) error {
 	missing := plan.Objects{Routes: map[plan.RouteKey]plan.Hop{}}
 	for r, to := range want.Routes {
-		if _, has := have.Routes[r]; !has && to.Link == overlay.VXLANLink && r.Destination.IsSingleIP() {
+		old, has := have.Routes[r]
+		if isMissing := !has || old == plan.Refused; isMissing && to.Link == overlay.VXLANLink && r.Destination.IsSingleIP() {
 			missing.Routes[r] = to
 		}
 	}

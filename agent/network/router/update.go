@@ -28,8 +28,6 @@ type Target struct {
 	Waiting []id.ID
 	// Key is the private key for the packets to other hosts; zero if the host cannot encrypt.
 	Key sealed.Secret
-	// Silent contains the nodes that have stopped answering, with the time of their last answer.
-	Silent map[overlay.Number]time.Time
 }
 
 // Update makes the kernel's objects match the target. It returns the result for each connected task. If only
@@ -37,7 +35,7 @@ type Target struct {
 // of these services. At least every 30 s, it compares all objects with the kernel. Call [Router.Complete] next.
 func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) {
 	last, local := r.last, (&plan.Basis{State: t.State, Attached: t.Attached}).LocalAddresses()
-	r.last, r.key, r.silent = nil, t.Key, t.Silent
+	r.last, r.key = nil, t.Key
 	r.hadTeams = r.hadTeams || len(t.State.Teams) > 0
 	if err := r.disconnectUnknown(t, last); err != nil {
 		return nil, err
@@ -92,7 +90,6 @@ func (r *Router) updateServices(ctx context.Context, last *plan.Basis, s *state.
 		return nil, plan.ErrManyChanges
 	}
 	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6, HadTeams: r.hadTeams}
-	next.Underlay.Silent = r.silent
 	// The MTU of a new container's link never changes, and a process of the host can listen on a new port.
 	if len(waiting) > 0 || !maps.Equal(attached, last.Attached) || !maps.Equal(s.TeamPorts(), last.State.TeamPorts()) {
 		if err := r.observeClients(next); err != nil {
@@ -128,8 +125,8 @@ func (r *Router) observeClients(next *plan.Basis) error {
 	if err != nil {
 		return err
 	}
-	// Only prepareHost changes the first, and only for other links.
-	now.RouterOnly, now.Silent = next.Underlay.RouterOnly, next.Underlay.Silent
+	// Only prepareHost changes it, and only for other links.
+	now.RouterOnly = next.Underlay.RouterOnly
 	next.Underlay = now
 	next.IPv6, err = r.findIPv6Clients(host)
 	return err

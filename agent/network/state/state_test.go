@@ -115,7 +115,7 @@ func TestHostsPreferAnAddressThatBothAdvertise(t *testing.T) {
 	}
 }
 
-func TestOnlyNodesWithBackendsAreAsked(t *testing.T) {
+func TestEachPeerWithATaskIsAsked(t *testing.T) {
 	t.Parallel()
 	s, api := networktest.Example()
 	s.Task(4, s.Services[0], s.Networks[0], "10.0.1.14") // the managers do not know its address
@@ -124,13 +124,12 @@ func TestOnlyNodesWithBackendsAreAsked(t *testing.T) {
 	s.Task(5, other, s.Networks[1], "10.0.2.15")
 	check := func(want ...overlay.Number) {
 		t.Helper()
-		if got := slices.Sorted(maps.Keys(networktest.Parse(t, s.StateOf(2)).BackendNodes())); !slices.Equal(got, want) {
-			t.Errorf("nodes with backends: %v; want %v", got, want)
+		if got := slices.Sorted(maps.Keys(networktest.Parse(t, s.StateOf(2)).NodesWithTasks())); !slices.Equal(got, want) {
+			t.Errorf("nodes with tasks: %v; want %v", got, want)
 		}
 	}
-	check(1, 3)
-	api[0].Ready = false
-	check(3)
-	networktest.Publish(other, networktest.TCP, 8080, 80)
-	check(3, 5)
+	s.Hosts[6] = "10.99.0.16" // without a task
+	check(1, 3, 5)
+	api[0].Ready = false // it can have open connections
+	check(1, 3, 5)
 }

@@ -174,7 +174,7 @@ func neededNetworks(snap *store.Snapshot, node id.ID) receivedNetworks {
 	}
 	if len(out) > 0 {
 		settings := snap.Cluster().GetSpec().GetNetworks()
-		path := &dispatchv1.DataPath{Number: own, Port: 51820, Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD, Mtu: settings.GetDataPathMtu()}
+		path := &dispatchv1.DataPath{Number: own, Port: 51820, Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD, Mtu: settings.GetDataPathMtu(), ResetAfter: 2e9}
 		if settings.GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF {
 			path.Port, path.Encryption = 4789, settings.GetEncryption()
 		}

@@ -3,6 +3,7 @@ package netstate
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -170,8 +171,13 @@ func (s *Session) currentDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
 	encryption := cmp.Or(settings.GetEncryption(), modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD)
 	return &dispatchv1.DataPath{
 		Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu(),
-		ChecksAddresses: snap.Cluster().GetChecksAddresses(),
+		ChecksAddresses: snap.Cluster().GetChecksAddresses(), ResetAfter: int64(resetAfter(snap.Cluster().GetSpec())),
 	}
+}
+
+// resetAfter follows the lease: an operator who has raised that for a bad network wants patience here too.
+func resetAfter(spec *modelv1.ClusterSpec) time.Duration {
+	return max(clusterspec.Lease(spec)/5, 2*time.Second)
 }
 
 // compareNetworks returns what a node needs if its sets change from was to is: the new and

@@ -10,14 +10,16 @@
 package dispatchv1
 
 import (
-	v12 "github.com/skep-project/skep/proto/skep/ca/v1"
-	v1 "github.com/skep-project/skep/proto/skep/model/v1"
-	v11 "github.com/skep-project/skep/proto/skep/rpc/v1"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+
+	v12 "github.com/skep-project/skep/proto/skep/ca/v1"
+	v1 "github.com/skep-project/skep/proto/skep/model/v1"
+	v11 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
 const (
@@ -1600,8 +1602,10 @@ type DataPath struct {
 	Mtu uint32 `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	// As in skep.model.v1.Cluster.
 	ChecksAddresses bool `protobuf:"varint,5,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Time in nanoseconds after which the node resets open connections to a silent node. 0: never.
+	ResetAfter    int64 `protobuf:"varint,6,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DataPath) Reset() {
@@ -1667,6 +1671,13 @@ func (x *DataPath) GetChecksAddresses() bool {
 		return x.ChecksAddresses
 	}
 	return false
+}
+
+func (x *DataPath) GetResetAfter() int64 {
+	if x != nil {
+		return x.ResetAfter
+	}
+	return 0
 }
 
 // NetworkPeer is another node that runs one of the tasks. A node that runs a task with a
@@ -2990,7 +3001,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
 	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
-	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xb6\x01\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xd7\x01\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
@@ -2998,7 +3009,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"encryption\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\rR\x04port\x12\x10\n" +
 	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12)\n" +
-	"\x10checks_addresses\x18\x05 \x01(\bR\x0fchecksAddresses\"\xb5\x01\n" +
+	"\x10checks_addresses\x18\x05 \x01(\bR\x0fchecksAddresses\x12\x1f\n" +
+	"\vreset_after\x18\x06 \x01(\x03R\n" +
+	"resetAfter\"\xb5\x01\n" +
 	"\vNetworkPeer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +

@@ -1,0 +1,60 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/skep-project/skep/agent/network/overlay"
+	"github.com/skep-project/skep/internal/id"
+)
+
+// NodesWithTasks returns the peers that have a task of the state. s may be nil.
+func (s *State) NodesWithTasks() map[overlay.Number]none {
+	nodes := map[overlay.Number]none{}
+	if s == nil {
+		return nodes
+	}
+	for _, r := range s.Tasks {
+		if n := r.Value.Node; s.Peers[n].IsValid() {
+			nodes[n] = none{}
+		}
+	}
+	return nodes
+}
+
+// Avoiding returns the state in which the tasks of silent nodes are not ready. A task stays as it is unless others answer in each
+// of its networks: it may only be slow, and its clients have nothing better. attached has the local tasks with a container.
+func (s *State) Avoiding(silent map[overlay.Number]overlay.Outage, attached map[id.ID]bool) *State {
+	if len(silent) == 0 {
+		return s
+	}
+	served := map[Membership]bool{}
+	for _, r := range s.Tasks {
+		_, isSilent := silent[r.Value.Node]
+		if answers := attached[r.ID] || s.Peers[r.Value.Node].IsValid() && !isSilent; answers && r.Value.Ready {
+			for _, m := range r.Value.memberships() {
+				served[m] = true
+			}
+		}
+	}
+	changes := map[id.ID]*Task{}
+	for _, r := range s.Tasks {
+		outage, isSilent := silent[r.Value.Node]
+		if isSilent && !slices.ContainsFunc(r.Value.memberships(), func(m Membership) bool { return !served[m] }) {
+			t := *r.Value
+			t.Ready, t.Avoided, t.Lost, t.source = false, true, outage.Lost, nil
+			changes[r.ID] = &t
+		}
+	}
+	return s.WithTasks(changes)
+}
+
+// memberships returns the groups of backends to which a task belongs. That of the published ports has no network.
+func (t Task) memberships() (groups []Membership) {
+	for _, a := range t.Attachments {
+		groups = append(groups, Membership{Service: t.Service, Network: a.Network})
+	}
+	if t.Published.IsValid() {
+		groups = append(groups, Membership{Service: t.Service})
+	}
+	return groups
+}
