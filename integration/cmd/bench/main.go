@@ -73,6 +73,9 @@ type options struct {
 	ctl      string
 	fill     string
 	short    bool
+	trials   int
+	loss     time.Duration
+	busy     time.Duration
 }
 
 func parse(args []string) (options, error) {
@@ -84,6 +87,9 @@ func parse(args []string) (options, error) {
 	f.IntVar(&o.managers, "managers", 0, "managers, 1, 3 or 5 (default: as the scenario defines)")
 	f.StringVar(&o.kind, "kind", "", "agents: light or real (default: as the scenario defines)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; each run includes every scenario once")
+	f.IntVar(&o.trials, "trials", 10, "outage: trials of each fault that loses a host, whatever the number of runs")
+	f.DurationVar(&o.loss, "loss", 2*time.Minute, "outage: length of the packet loss; 0 omits it")
+	f.DurationVar(&o.busy, "busy", 2*time.Minute, "outage: how long all cores are busy; 0 omits it")
 	f.StringVar(&o.format, "format", "table", "table, markdown or json")
 	f.StringVar(&o.fill, "fill", "", "measure nothing; update the table in this document, and the .jsonl file beside it, with the figures from standard input, in the JSON format of this program")
 	f.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure")
@@ -101,6 +107,7 @@ func parse(args []string) (options, error) {
 		check(slices.Contains([]string{"table", "markdown", "json"}, o.format), "--format %q: want table, markdown or json", o.format),
 		check(slices.Contains([]int{0, 1, 3, 5}, o.managers), "--managers %d: want 1, 3 or 5", o.managers),
 		check(o.kind == "" || o.kind == "light" || o.kind == "real", "--kind %q: want light or real", o.kind),
+		check(o.trials >= 0 && min(o.loss, o.busy) >= 0, "--trials %d, --loss %v, --busy %v: want 0 or more", o.trials, o.loss, o.busy),
 		check(o.runs > 0, "--runs %d: want 1 or more", o.runs))
 }
 

@@ -103,6 +103,7 @@ var scenarios = []scenario{
 	{name: "handover", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: handover(skep), rows: handoverRows(atMost(0)),
 		others: []string{"handover-docker 3m"}},
 	{name: "handover-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: handover(docker), rows: handoverRows(none)},
+	{name: "outage", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages, rows: outageRows()},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
 		others: []string{"idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }
