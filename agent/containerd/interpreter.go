@@ -32,7 +32,7 @@ func (f containerFiles) missingInterpreter(program string) string {
 	if err != nil {
 		return ""
 	}
-	defer file.Close()
+	defer file.Close() //nolint:errcheck // it is only read
 	head, err := io.ReadAll(io.LimitReader(file, maxProgramHead))
 	if err != nil {
 		return ""

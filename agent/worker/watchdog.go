@@ -50,8 +50,9 @@ func (c *clock) tick() {
 	}
 }
 
-// taskClocks measure for how long a shim is silent, a program has ended, a stop lasts, and the runtime owes an answer.
-type taskClocks struct{ shim, ended, stop, step clock }
+// taskClocks measure for how long a shim is silent, a task has been here without the end of its program, that program has ended,
+// a stop lasts, and the runtime owes an answer.
+type taskClocks struct{ shim, alive, ended, stop, step clock }
 
 // A fault keeps the worker from observing a task.
 type fault struct {
@@ -147,10 +148,11 @@ func (wd *watchdog) tickTask(r *running, progress task.Progress) taskClocks {
 	wd.mu.Lock()
 	defer wd.mu.Unlock()
 	c := &r.clocks
+	c.alive.set(!ended)
 	c.ended.set(ended)
 	c.stop.set(progress.Stopping)
 	c.step.set(ended || progress.Launching || c.stop.elapsed > grace)
-	for _, each := range [...]*clock{&c.shim, &c.ended, &c.stop, &c.step} {
+	for _, each := range [...]*clock{&c.shim, &c.alive, &c.ended, &c.stop, &c.step} {
 		each.tick()
 	}
 	return *c
@@ -158,14 +160,13 @@ func (wd *watchdog) tickTask(r *running, progress task.Progress) taskClocks {
 
 // judge returns the report for a task, without its id, or nil if it needs none.
 func (c taskClocks) judge(node fault, unwanted bool, sinceProgress time.Duration) *modelv1.UnresponsiveTask {
-	f, limit := node, sickness.StuckAfter
+	f := node
 	if c.shim.elapsed > f.elapsed {
 		f = fault{sickness.Shim, c.shim.elapsed}
 	}
-	if unwanted {
-		limit = faultPatience
-	}
-	stuck := f.elapsed >= limit || min(c.step.elapsed, sinceProgress) >= sickness.StuckAfter
+	// An old fault can be about to end, so a new task and the end of a program each begin a new minute.
+	waited := min(max(f.elapsed, min(c.step.elapsed, sinceProgress)), max(c.alive.elapsed, c.ended.elapsed))
+	stuck := waited >= sickness.StuckAfter || unwanted && f.elapsed >= faultPatience
 	getsTrafficInVain := c.ended.elapsed > exitPatience && !unwanted
 	if !stuck && !getsTrafficInVain && f.elapsed < faultPatience {
 		return nil

@@ -145,3 +145,18 @@ func TestAStopHasTheGracePeriodOfItsAssignment(t *testing.T) {
 		f.wantLast("after it", task, taskstate.Shutdown)
 	})
 }
+
+// Programs often end when their disk returns, a moment before the probe does.
+func TestEachStepOfATaskHasItsOwnMinute(t *testing.T) {
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		f.SetRuntimeFault(sickness.Runtime)
+		f.wantAfter(time.Hour, "")
+		task := f.runOne()
+		f.host.Hang(exectest.Exits)
+		f.wantAfter(58*time.Second, "runtime")
+		f.wantAfter(time.Hour, "runtime stuck")
+		f.host.Exit(task, exec.Exit{})
+		f.wantAfter(58*time.Second, "runtime ended")
+		f.wantAfter(3*time.Second, "runtime ended stuck")
+	})
+}

@@ -80,7 +80,8 @@ func Outages(services []*controlv1.ServiceView) (warnings []string) {
 	for _, v := range services {
 		spec, wanted := v.GetService().GetSpec(), v.GetDesired() > 0 && !v.GetService().GetRemoving()
 		if wanted && v.GetRunning() == 0 && !servicemode.IsJob(spec) {
-			warnings = append(warnings, "service "+spec.GetName()+" "+ServiceDown+"; see: ctl explain "+spec.GetName())
+			service := spec.GetName()
+			warnings = append(warnings, "service "+service+" "+ServiceDown+"; see: ctl explain "+service)
 		}
 	}
 	return warnings

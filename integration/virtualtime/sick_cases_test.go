@@ -29,40 +29,40 @@ func withSickCase(t *testing.T, workers int, test func(*sickCase)) {
 	})
 }
 
-func (h *sickCase) setScript(script func(exec.Spec) exectest.Script) {
-	for _, w := range h.workers {
+func (sc *sickCase) setScript(script func(exec.Spec) exectest.Script) {
+	for _, w := range sc.workers {
 		w.containers.SetScript(script)
 	}
 }
 
 // run creates a service, and returns the task of its first slot with its host.
-func (h *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (id.ID, *host) {
-	h.pass(time.Second) // until each node has described itself
-	h.manager.createFrom(spec, tpl)
-	h.pass(20 * time.Second)
-	t := h.manager.tasks(spec.GetName(), func(v *taskView) bool { return v.GetTask().GetSlot() <= 1 })[0].GetTask()
-	return storedID(t.GetId()), h.hostOf(storedID(t.GetNode()))
+func (sc *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (id.ID, *host) {
+	sc.pass(time.Second) // until each node has described itself
+	sc.manager.createFrom(spec, tpl)
+	sc.pass(20 * time.Second)
+	t := sc.manager.tasks(spec.GetName(), func(v *taskView) bool { return v.GetTask().GetSlot() <= 1 })[0].GetTask()
+	return storedID(t.GetId()), sc.hostOf(storedID(t.GetNode()))
 }
 
-func (h *sickCase) hangIn(w *host, calls exectest.Calls) {
-	h.disturb("%s hangs in the calls %08b", w.name, calls)
-	h.sick[w] = true
+func (sc *sickCase) hangIn(w *host, calls exectest.Calls) {
+	sc.disturb("%s hangs in the calls %08b", w.name, calls)
+	sc.sick[w] = true
 	w.containers.Hang(calls)
 }
 
 // appHosts returns the host of each program of "app" that runs.
-func (h *sickCase) appHosts() (hosts []*host) {
-	for task, w := range h.programs() {
-		if s := h.state(); s.Service(s.Task(task).Service).GetSpec().GetName() == "app" {
+func (sc *sickCase) appHosts() (hosts []*host) {
+	for task, w := range sc.programs() {
+		if s := sc.state(); s.Service(s.Task(task).Service).GetSpec().GetName() == "app" {
 			hosts = append(hosts, w)
 		}
 	}
 	return hosts
 }
 
-func (h *sickCase) want(ok bool, otherwise string) {
-	if h.c.t.Helper(); !ok {
-		h.c.t.Fatalf("%s\n%s", otherwise, h.traceOf("app"))
+func (sc *sickCase) want(ok bool, otherwise string) {
+	if sc.c.t.Helper(); !ok {
+		sc.c.t.Fatalf("%s\n%s", otherwise, sc.traceOf("app"))
 	}
 }
 

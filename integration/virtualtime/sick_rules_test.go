@@ -25,7 +25,7 @@ type sickRules struct {
 	sickFor   map[*host]time.Duration
 	// mayLeave has the slots whose home has been drained, or sick for a minute.
 	mayLeave map[slot]bool
-	// ranAt has the last time at which the program of a task ran, and home the last host on which that of a slot did.
+	// ranAt has the last time at which the program of a task ran, and home the last host on which a slot has served.
 	ranAt map[id.ID]time.Time
 	home  map[slot]*host
 }
@@ -133,12 +133,16 @@ func (r *sickRules) checkPrograms() {
 		}
 		sl := slotOf(t)
 		r.require(!writers[sl], "a slot with data never runs twice", t)
+		writers[sl] = true
+		if t.RanAt == 0 || sl.has(s, func(_ *store.Snapshot, o *store.Task) bool { return o.Held() && o.HoldsReplica() && o.CreatedAt < t.RanAt }) {
+			continue // it had not served when its successor got a node
+		}
 		if home := r.home[sl]; home != nil && home != w && strings.HasPrefix(sl.name(s), "db") {
 			r.require(r.mayLeave[sl], "a task stays with its data", t)
 		}
 		r.require(len(t.Volumes) == 0 || w == cmp.Or(r.home[sl], w), "a pinned volume waits", t)
 		r.mayLeave[sl] = r.mayLeave[sl] && r.home[sl] == w
-		writers[sl], r.home[sl] = true, w
+		r.home[sl] = w
 	}
 }
 

@@ -85,7 +85,7 @@ func Describe(c modelv1.UnresponsiveTask_Cause) Description {
 	case Shim:
 		return Description{"shim", "has a container whose shim does not answer", "kill the process containerd-shim-runc-v2 with the id of the task, which ends the task"}
 	}
-	return Description{"container", "does not finish the start or the end of a container", "look for blocked processes with dmesg; repair their storage, or reboot the host"}
+	return Description{"container", "does not finish the start or the end of a container", "if that lasts, look for blocked processes with dmesg; repair their storage, or reboot the host"}
 }
 
 // TaskText describes an unresponsive task of the named node.

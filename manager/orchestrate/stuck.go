@@ -21,13 +21,15 @@ func (p *planner) givesUp(t *Task) bool {
 	return p.replaceable(t)
 }
 
-// evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy.
+// evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy, and
+// continues while the incumbent is unresponsive.
 func (p *planner) evacuate(s *plannedSlot) {
 	t := s.Incumbent
-	if !t.Runs() || !t.Stuck || t.WritesData {
+	if !t.Live() || !t.Unresponsive || t.WritesData {
 		return
 	}
-	if s.Successor.Placed() && !p.global() || p.replaceable(t) { // the successor can have taken the last room
+	begun := s.Successor.Placed() && !p.global() && (t.Stuck || !s.Successor.Held()) // it can have taken the last room
+	if begun || t.Stuck && p.replaceable(t) {
 		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
 	}
 }

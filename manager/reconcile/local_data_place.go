@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
@@ -41,7 +42,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 	reason, lacksResources := sp.scheduler().Refusal(g, data.Node)
 	switch fits := reason == "" || fitsAfterLast; {
 	case fits && f.startsNothing() && slices.ContainsFunc(tasks, sp.staysRunning): // a successor would only get stuck
-		reason = f.plan.Condition
+		reason = cmp.Or(f.plan.Sickness, f.plan.Condition)
 	case reason == "", fitsAfterLast && old != nil:
 		sp.vacate(g, old)
 		return sp.placeOn(g, number, data.Node, old, o), true
