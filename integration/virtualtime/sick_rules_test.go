@@ -134,7 +134,9 @@ func (r *sickRules) checkPrograms() {
 		sl := slotOf(t)
 		r.require(!writers[sl], "a slot with data never runs twice", t)
 		writers[sl] = true
-		if t.RanAt == 0 || sl.has(s, func(_ *store.Snapshot, o *store.Task) bool { return o.Held() && o.HoldsReplica() && o.CreatedAt < t.RanAt }) {
+		if t.RanAt == 0 || sl.has(s, func(_ *store.Snapshot, o *store.Task) bool {
+			return o.Held() && o.HoldsReplica() && o.CreatedAt < t.RanAt
+		}) {
 			continue // it had not served when its successor got a node
 		}
 		if home := r.home[sl]; home != nil && home != w && strings.HasPrefix(sl.name(s), "db") {

@@ -10,16 +10,14 @@
 package dispatchv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-
 	v12 "github.com/skep-project/skep/proto/skep/ca/v1"
 	v1 "github.com/skep-project/skep/proto/skep/model/v1"
 	v11 "github.com/skep-project/skep/proto/skep/rpc/v1"
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
