@@ -19,6 +19,8 @@ const (
 	// planAge is the greatest age of the state on which the leader bases a plan. A node or service can change before the
 	// plan is committed, so a decision is right if a state of this period justifies it.
 	planAge = 250 * time.Millisecond
+	// maxCommitsAtOnce is far more than any step causes at one instant.
+	maxCommitsAtOnce = 2000
 	// traceLines is the number of lines before a fault that the judge prints.
 	traceLines = 70
 )
@@ -70,6 +72,9 @@ func (j *judge) Published(before, after *store.Snapshot, _ []store.Change) {
 	defer j.mu.Unlock()
 	if j.newest == nil || after.Index() > j.newest.Index() {
 		j.newest, j.pending = after, append(j.pending, commit{at: time.Now(), before: before, after: after})
+	}
+	if n := len(j.pending); n > maxCommitsAtOnce && j.pending[n-maxCommitsAtOnce].at.Equal(time.Now()) {
+		panic(j.c.t.Name() + ": the managers commit without end") // virtual time stands still, so the test cannot go on
 	}
 }
 

@@ -28,7 +28,7 @@ func (p *planner) evacuate(s *plannedSlot) {
 	if !t.Live() || !t.Unresponsive || t.WritesData {
 		return
 	}
-	begun := s.Successor.Placed() && !p.global() && (t.Stuck || !s.Successor.Held()) // it can have taken the last room
+	begun := s.Successor.Placed() && !p.global() && !s.Successor.Held() // it can have taken the last room
 	if begun || t.Stuck && p.replaceable(t) {
 		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
 	}

@@ -77,7 +77,7 @@ func TestAStuckTaskServesUntilItsSuccessorDoes(t *testing.T) {
 			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, evacuation)}},
 		{name: "the program ends meanwhile", svc: svc(1),
 			tasks: []Task{newTask(1, 1, isUnresponsive, programEnded), newTask(2, 1, evacuation, isStarting)}},
-		{name: "a held successor has the last room", svc: svc(1, updating()), want: "1: stop 2", with: noOtherNode,
+		{name: "a held successor stays, or the update would create the next one at once", svc: svc(1, updating()), with: noOtherNode,
 			tasks: []Task{newTask(1, 1, isStuck), newTask(2, 1, heldSuccessor, on(2))}},
 		{name: "the node has recovered", svc: svc(1), want: "1: stop 2",
 			tasks: []Task{newTask(1, 1), newTask(2, 1, evacuation, isStarting)}},
@@ -123,6 +123,7 @@ func TestAGlobalServiceWaitsForItsStuckTask(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []handoverCase{
 		{name: "its stop", svc: svc(1, global), tasks: []Task{newTask(1, 0, isStuck, stoppedJustNow)}},
+		{name: "a needless successor", svc: svc(1, global), tasks: []Task{newTask(1, 0, isStuck), newTask(2, 0, evacuation, on(1), isStarting)}, want: "node 1: stop 2"},
 		{name: "its update", svc: svc(1, global, updating()), tasks: []Task{newTask(1, 0, isStuck), newTask(2, 0, heldSuccessor)}},
 	} {
 		tt.nodes = nodes(nil, drain, drain)

@@ -75,3 +75,15 @@ func TestAnUpdateDoesNotWaitForANodeThatCannotStopTasks(t *testing.T) {
 		tc.wantTasks(0, "on the node, whose condition has not ended", tc.tasks(1, onNode(0, running)))
 	})
 }
+
+// The agent reports the condition some seconds before its tasks.
+func TestAnUpdateStopsNoTaskOnANodeWhoseDiskHangs(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
+		f.settle(synctest.Wait)
+		tc.setCondition(0, modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		f.settleFor(5 * time.Second)
+		tc.wantTasks(1, "serving on that node", tc.tasks(1, onNode(0, running)))
+	})
+}

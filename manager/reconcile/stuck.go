@@ -40,7 +40,8 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 		early = false // it would leave its data
 	}
 	planned.Stuck = u.GetStuck() || early
-	planned.Unresponsive, planned.ProgramEnded = u != nil || planned.Stuck, u.GetProgramEnded()
+	wholeNode := r.reportsTasks(f) && f.hasCause(sickness.Disk, sickness.Runtime) // the condition can come before the tasks
+	planned.Unresponsive, planned.ProgramEnded = u != nil || planned.Stuck || wholeNode, u.GetProgramEnded()
 	confirmsStops := f.place.FeatureLevel >= featurelevel.Fifth // also without its runtime
 	planned.WritesData = WritesData(r.snap, t) && (confirmsStops || t.Observed >= taskstate.Starting)
 }
