@@ -44,9 +44,9 @@ var routerSettings = [][2]string{
 // tcpTimeoutClose is how long the kernel remembers a TCP connection after its reset, in seconds.
 const tcpTimeoutClose = "netfilter/nf_conntrack_tcp_timeout_close"
 
-// apply compares all objects of the kernel with the plan for the state with the given index, and corrects
-// them. It returns the result for each connected task.
-func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attached map[id.ID]bool) (map[id.ID]error, error) {
+// apply compares all objects of the kernel with the plan, and corrects them. It returns the result for each connected task.
+func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, error) {
+	s := c.avoiding
 	r.ipv6Err = nil
 	if !s.NeedsRouter() {
 		return nil, r.Remove(ctx)
@@ -69,37 +69,57 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 	if err != nil {
 		return nil, err
 	}
-	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, IPv6: clients, HadTeams: r.hadTeams}
-	compared := time.Now()
+	next := &plan.Basis{State: s, Attached: c.Attached, Key: r.key, Underlay: u, IPv6: clients, HadTeams: r.hadTeams}
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
 	}
-	all := next.Plan()
+	return r.correct(ctx, c, host, router, next, closed)
+}
+
+// correct makes the objects match next. It can give way between the steps whose time grows with the number of tasks.
+func (r *Router) correct(ctx context.Context, c *comparison, host, router *kernel, next *plan.Basis, closed []string) (map[id.ID]error, error) {
+	compared, all := time.Now(), next.Plan()
 	want, ipv6 := all.IPv4, all.IPv6
+	if c.givesWay() {
+		return nil, ErrGaveWay
+	}
+	c.beginChanges(next)
 	have, err := r.prepareBackends(router, want, ipv6)
 	if err != nil {
 		return nil, err
 	}
+	if c.givesWay() {
+		return nil, ErrGaveWay
+	}
 	if err := r.filter(ctx, host, router, want, ipv6, closed); err != nil {
 		return nil, err
 	}
-	results, err := r.connect(ctx, host, router, want, have)
-	if err := errors.Join(err, host.deleteLoopbackFlows(u.Listeners)); err != nil {
-		return results, err
+	if c.givesWay() {
+		return nil, ErrGaveWay
 	}
-	r.ipv6Err = r.connectIPv6(host, router, want.Containers, ipv6)
-	r.hasIPv6 = len(r.firewall.Content()) > 1 && len(ipv6.Routes) > 0
-	if len(s.Peers) > 0 && !r.cannotEncrypt(s) && !u.Address.IsValid() {
-		return results, errors.New("the host has no route to the other nodes")
+	gone, err := router.removeRoutes(want, have) // first, so that nothing uses a link when it is deleted
+	if err != nil {
+		return nil, err
+	}
+	results, err := r.connect(ctx, host, router, want)
+	if err == nil {
+		r.ipv6Err = r.connectIPv6(host, router, want.Containers, ipv6)
+		r.hasIPv6 = len(r.firewall.Content()) > 1 && len(ipv6.Routes) > 0
+		err = r.record(router, next, c.Index)
+	}
+	if err == nil && errors.Join(slices.Collect(maps.Values(results))...) == nil {
+		r.last, r.target, r.compared = next, c.Target, compared
+	}
+	return results, errors.Join(err, r.cleanUpAll(host, router, want, next.Underlay, gone))
+}
+
+// record stores the index of a comparison in the kernel, unless the plan lacks the other nodes.
+func (r *Router) record(router *kernel, b *plan.Basis, index uint64) error {
+	if len(b.State.Peers) > 0 && !r.cannotEncrypt(b.State) && !b.Underlay.Address.IsValid() {
+		return errors.New("the host has no route to the other nodes")
 	}
 	r.unrecorded = 0
-	if err := setIndex(router, index); err != nil {
-		return results, err
-	}
-	if errors.Join(slices.Collect(maps.Values(results))...) == nil {
-		r.last, r.compared = next, compared
-	}
-	return results, nil
+	return setIndex(router, index)
 }
 
 // prepareHost finds out how packets leave the host. closed contains the links that do not forward them yet.
@@ -262,14 +282,9 @@ func (r *Router) create(host *kernel) (*kernel, error) {
 	return router, nil
 }
 
-// connect changes the links and routes. Routes that are not needed any more are deleted first, so
-// that nothing uses a link when it is deleted.
-func (r *Router) connect(ctx context.Context, host, router *kernel, want, have plan.Objects) (map[id.ID]error, error) {
-	gone, err := router.removeRoutes(want, have)
-	if err != nil {
-		return nil, err
-	}
-	err = r.connectRouters(ctx, host, router, want)
+// connect changes the links, and adds the routes.
+func (r *Router) connect(ctx context.Context, host, router *kernel, want plan.Objects) (map[id.ID]error, error) {
+	err := r.connectRouters(ctx, host, router, want)
 	if errors.Is(err, unix.EADDRINUSE) {
 		err = fmt.Errorf("%w: %s", err, check.PortHint)
 	}
@@ -280,11 +295,11 @@ func (r *Router) connect(ctx context.Context, host, router *kernel, want, have p
 	if err != nil {
 		return results, err
 	}
-	if have, err = router.readRoutes(); err != nil { // the kernel deletes routes with their link
+	have, err := router.readRoutes() // the kernel deletes routes with their link
+	if err != nil {
 		return results, err
 	}
-	return results, errors.Join(router.addRoutes(want, have), r.deleteRouterFlows(router, want.Ready, gone), router.deleteUnanswered(want.Silent),
-		r.deletePortFlows(host, router, want.UDPPorts), r.deleteUntranslated(host, router, want))
+	return results, router.addRoutes(want, have)
 }
 
 // routerException lets the packets of containers pass.

@@ -27,6 +27,32 @@ func newCleanup(old, next plan.Objects, gone map[netip.Addr]none) *cleanup {
 	return c
 }
 
+// takeCleanups merges the cleanups, so that they share their dumps, and updates r.ready. If a UDP port has changed, the
+// result has all of them.
+func (r *Router) takeCleanups() *cleanup {
+	all := &cleanup{gone: map[netip.Addr]none{}, unready: map[netip.Addr]none{}, silent: map[netip.Addr]none{}}
+	for _, c := range r.cleanups {
+		maps.Copy(all.gone, c.gone)
+		maps.Copy(all.unready, c.unready)
+		maps.Copy(all.silent, c.silent)
+		for a := range c.unready {
+			delete(r.ready, a)
+		}
+		if maps.Copy(r.ready, c.ready); c.oldPorts.Equal(c.ports) {
+			continue
+		}
+		if all.ports == nil {
+			all.oldPorts, all.ports = r.udpPorts, maps.Clone(r.udpPorts)
+		}
+		for p := range c.oldPorts {
+			delete(all.ports, p)
+		}
+		maps.Copy(all.ports, c.ports)
+	}
+	r.cleanups = nil
+	return all
+}
+
 // isDone reports whether the kernel has no connections to delete.
 func (c *cleanup) isDone() bool {
 	return len(c.gone)+len(c.unready)+len(c.silent) == 0 && c.oldPorts.Equal(c.ports)
@@ -37,24 +63,35 @@ func (c *cleanup) isDone() bool {
 func (r *Router) Complete() error { return errors.Join(r.ipv6Err, r.cleanUp()) }
 
 // cleanUp completes the last update. If it fails, the next update compares all objects.
-func (r *Router) cleanUp() (err error) {
-	c := r.cleanup
-	if c == nil {
-		return nil
-	}
-	r.cleanup = nil
-	for a := range c.unready {
-		delete(r.ready, a)
-	}
-	if maps.Copy(r.ready, c.ready); c.isDone() {
+func (r *Router) cleanUp() error {
+	c := r.takeCleanups()
+	if c.isDone() {
 		return nil
 	}
 	router, err := r.lastingKernel()
 	if err == nil {
-		err = errors.Join(router.deleteUnanswered(c.silent), r.deleteFlowsOf(router, c), r.deletePortFlowsOf(router, c))
+		r.open = nil // Avoid opens its own
+		err = r.beside(func() error {
+			return errors.Join(router.deleteUnanswered(c.silent), r.deleteFlowsOf(router, c), r.deletePortFlowsOf(router, c))
+		})
+		r.closeKernel()
+		r.open = router
 	}
 	if err != nil {
-		r.last = nil
+		r.last, r.cleanups = nil, nil
+	}
+	return err
+}
+
+// cleanUpAll does the same after a comparison. gone contains the addresses whose routes that has deleted.
+func (r *Router) cleanUpAll(host, router *kernel, want plan.Objects, u plan.Underlay, gone map[netip.Addr]none) error {
+	r.cleanups = nil // those of Avoid, which want includes
+	err := r.beside(func() error {
+		return errors.Join(router.deleteUnanswered(want.Silent), r.deleteRouterFlows(router, want.Ready, gone),
+			r.deletePortFlows(host, router, want.UDPPorts), r.deleteUntranslated(host, router, want), host.deleteLoopbackFlows(u.Listeners))
+	})
+	if err != nil {
+		r.last, r.cleanups = nil, nil
 	}
 	return err
 }
@@ -88,20 +125,15 @@ func (r *Router) deleteFlowsOf(router *kernel, c *cleanup) error {
 	return err
 }
 
-// deletePortFlowsOf does the same as deletePortFlows for a part of the ports.
+// deletePortFlowsOf does the same as deletePortFlows if a port has changed.
 func (r *Router) deletePortFlowsOf(router *kernel, c *cleanup) error {
 	if c.oldPorts.Equal(c.ports) {
 		return nil
 	}
-	ports := maps.Clone(r.udpPorts)
-	for p := range c.oldPorts {
-		delete(ports, p)
-	}
-	maps.Copy(ports, c.ports)
 	host, err := openKernel(r.cfg.HostNamespace)
 	if err != nil {
 		return err
 	}
 	defer host.close()
-	return r.deletePortFlows(host, router, ports)
+	return r.deletePortFlows(host, router, c.ports)
 }

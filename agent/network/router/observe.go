@@ -26,14 +26,34 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
-// Observe returns the plan for a state, and what the kernel has of it. It changes nothing.
-func (r *Router) Observe(ctx context.Context, s *state.State, attached map[id.ID]bool) (want plan.Objects, have check.Observation, err error) {
-	if want, err = r.observeHost(ctx, s, attached, &have); err == nil {
-		err = observePlannedTables(ctx, &have, r.tables(ctx, want.Router, have.WantIPv6.Router), r.tables(ctx, want.Host, have.WantIPv6.Host))
+// maxObservations limits how often Observe reads the kernel. During the last time, Avoid waits.
+const maxObservations = 4
+
+// Observe returns the plan for a state, and what the kernel has of it. It changes nothing. If [Router.Avoid] changes the kernel
+// meanwhile, it starts again with the resulting state.
+func (r *Router) Observe(ctx context.Context, s *state.State, attached map[id.ID]bool) (plan.Objects, check.Observation, error) {
+	for range maxObservations - 1 {
+		last := r.last
+		if want, have, err := r.observe(ctx, s, attached, r.beside); r.last == last || r.last == nil {
+			return want, have, err
+		}
+		s = r.last.State
 	}
-	if have.HasRouter = netns.Exists(r.Namespace()); err == nil && have.HasRouter {
-		err = r.observeRouter(ctx, &have)
-		have.Handshakes = latestHandshakes(s, have.Handshakes)
+	return r.observe(ctx, s, attached, func(work func() error) error { return work() })
+}
+
+// observe reads the kernel once. run gets the part that takes seconds for large tables.
+func (r *Router) observe(ctx context.Context, s *state.State, attached map[id.ID]bool, run func(work func() error) error) (want plan.Objects, have check.Observation, err error) {
+	if want, err = r.observeHost(ctx, s, attached, &have); err == nil {
+		router, host := r.tables(ctx, want.Router, have.WantIPv6.Router), r.tables(ctx, want.Host, have.WantIPv6.Host)
+		withIPv6 := r.supportsIPv6(ctx)
+		err = run(func() (err error) {
+			if have.HasRouter = netns.Exists(r.Namespace()); have.HasRouter {
+				err = r.observeRouter(ctx, &have, withIPv6)
+				have.Handshakes = latestHandshakes(s, have.Handshakes)
+			}
+			return errors.Join(err, observePlannedTables(ctx, &have, router, host))
+		})
 	}
 	if err == nil {
 		err = netns.Do(r.cfg.HostNamespace, func() error { return observeSockets(&have, s.Port, want.Host) })
@@ -113,7 +133,7 @@ func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Unde
 }
 
 // observeRouter adds the objects of the router to have.
-func (r *Router) observeRouter(ctx context.Context, have *check.Observation) error {
+func (r *Router) observeRouter(ctx context.Context, have *check.Observation, withIPv6 bool) error {
 	router, err := openKernel(r.Namespace())
 	if err != nil {
 		return err
@@ -123,7 +143,7 @@ func (r *Router) observeRouter(ctx context.Context, have *check.Observation) err
 		return err
 	}
 	families := []string{"ip"}
-	if r.supportsIPv6(ctx) {
+	if withIPv6 {
 		families = append(families, "ip6")
 		if have.IPv6, err = router.overIPv6().readRoutes(); err != nil {
 			return err

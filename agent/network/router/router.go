@@ -8,6 +8,7 @@
 // Each change has three steps. [Router.Update] reads how packets leave the host, asks package plan for the objects, and
 // changes links, routes and rules. [Router.Complete] follows when the waiting containers have their results, and
 // [Router.Finish] after a pause without changes. [Router.Observe] reads the objects for package check.
+// [Router.Avoid] changes only the objects of silent nodes, and can overtake the slow parts of these steps.
 //
 // The caller decides when to update, and creates and deletes the namespaces of tasks. Package nftables changes the tables.
 //
@@ -90,12 +91,14 @@ type Router struct {
 	local map[netip.Addr]none
 	// last is what the kernel's objects match; nil: unknown.
 	last *plan.Basis
+	// target is that of the last update that succeeded.
+	target Target
 	// compared is when all objects were last compared with the kernel.
 	compared time.Time
 	// open is the router's namespace, see lastingKernel; nil: not open.
 	open *kernel
-	// cleanup is what the last update has left to cleanUp; nil: nothing.
-	cleanup *cleanup
+	// cleanups contains what the last changes have left to cleanUp, in their order.
+	cleanups []*cleanup
 	// unrecorded is the index of the last update while Finish has to record it; otherwise 0.
 	unrecorded uint64
 	// ipv6 is the result of supportsIPv6. It is final if ipv6Tried is true. ipv6Failed is the time of the
@@ -218,6 +221,7 @@ func (r *Router) Remove(ctx context.Context) error {
 		return nil
 	}
 	r.Close()
+	r.cleanups = nil
 	r.ready, r.udpPorts, r.hostSettings, r.firewall, r.unrecorded = nil, nil, nil, nftables.Firewall{}, 0
 	host, err := openKernel(r.cfg.HostNamespace)
 	if err != nil {

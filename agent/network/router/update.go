@@ -28,42 +28,58 @@ type Target struct {
 	Waiting []id.ID
 	// Key is the private key for the packets to other hosts; zero if the host cannot encrypt.
 	Key sealed.Secret
+	// Silent contains the nodes whose tasks to avoid.
+	Silent map[overlay.Number]overlay.Outage
+	// GiveWay reports whether a comparison should stop with [ErrGaveWay]. May be nil.
+	GiveWay func() bool
+	// Beside runs slow work, such as a dump of all flows, and can call [Router.Avoid] concurrently with it. The router uses it
+	// until the next update. May be nil.
+	Beside func(work func() error) error
 }
 
 // Update makes the kernel's objects match the target. It returns the result for each connected task. If only
 // services differ from the last state, it changes only their objects, so the cost of a change depends on the size
 // of these services. At least every 30 s, it compares all objects with the kernel. Call [Router.Complete] next.
 func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) {
+	r.target.Beside = t.Beside // also if the update fails
 	last, local := r.last, (&plan.Basis{State: t.State, Attached: t.Attached}).LocalAddresses()
 	r.last, r.key = nil, t.Key
 	r.hadTeams = r.hadTeams || len(t.State.Teams) > 0
 	if err := r.disconnectUnknown(t, last); err != nil {
 		return nil, err
 	}
+	c := &comparison{Target: t, avoiding: t.State.Avoiding(t.Silent, t.Attached), intact: last}
 	if last != nil && time.Since(r.compared) < CheckInterval {
-		results, err := r.updateServices(ctx, last, t.State, t.Index, t.Attached, t.Waiting)
+		results, err := r.updateServices(ctx, last, c.avoiding, t.Index, t.Attached, t.Waiting)
 		if err == nil {
-			r.local = local
+			r.local, r.target = local, t
 			return results, nil
+		}
+		if !errors.Is(err, plan.ErrManyChanges) {
+			c.intact = nil
 		}
 		r.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "comparing all objects of the container network", slog.Any("reason", err))
 	}
 	_ = r.Finish() // without it, apply needs nft to delete unused balancers; it corrects what has failed
-	results, err := r.apply(ctx, t.State, t.Index, t.Attached)
+	results, err := r.apply(ctx, c)
+	if errors.Is(err, ErrGaveWay) {
+		r.last = last
+		r.Invalidate()
+	}
 	if err != nil {
 		return results, err
 	}
 	if t.State.NeedsRouter() { // otherwise the flows are gone with the router
 		// The kernel deletes the route of a container with its link, so the comparison may not have found it.
 		_, gone := diff.Maps(local, r.local)
-		r.cleanup = &cleanup{gone: gone}
+		r.cleanups = append(r.cleanups, &cleanup{gone: gone})
 	}
 	r.local = local
 	return results, nil
 }
 
 // Invalidate makes the next update compare all objects with the kernel.
-func (r *Router) Invalidate() { r.last = nil }
+func (r *Router) Invalidate() { r.compared = time.Time{} }
 
 // Differs reports whether another program has changed the host's rules, settings or addresses or the router's rules since
 // the last update, or has begun or ceased to listen on the port of a team. It also returns true if it cannot read them.
@@ -96,22 +112,27 @@ func (r *Router) updateServices(ctx context.Context, last *plan.Basis, s *state.
 			return nil, err
 		}
 	}
-	before, after, err := last.Difference(next, waiting)
+	results, err := r.change(ctx, last, next, waiting)
 	if err != nil {
-		return nil, err
-	}
-	var results map[id.ID]error
-	if len(waiting) == 0 && before.HasRoutesOf(after) {
-		r.cleanup, err = newCleanup(before.IPv4, after.IPv4, nil), r.replaceRules(ctx, before, after)
-	} else {
-		results, err = r.replace(ctx, before, after, waiting)
-	}
-	if err != nil {
-		r.cleanup = nil
 		return nil, err
 	}
 	r.last, r.unrecorded = next, index
 	return results, nil
+}
+
+// change changes the objects of [plan.Basis.Difference].
+func (r *Router) change(ctx context.Context, last, next *plan.Basis, waiting []id.ID) (map[id.ID]error, error) {
+	before, after, err := last.Difference(next, waiting)
+	if err != nil {
+		return nil, err
+	}
+	if len(waiting) > 0 || !before.HasRoutesOf(after) {
+		return r.replace(ctx, before, after, waiting)
+	}
+	if err = r.replaceRules(ctx, before, after); err == nil {
+		r.cleanups = append(r.cleanups, newCleanup(before.IPv4, after.IPv4, nil))
+	}
+	return nil, err
 }
 
 // observeClients finds out how packets leave and reach the host now. It changes nothing.
@@ -179,7 +200,9 @@ func (r *Router) replace(ctx context.Context, old, next plan.Plans, waiting []id
 	if err == nil && supportsIPv6 {
 		err = r.replaceIPv6(router.overIPv6(), old.IPv6, next, results)
 	}
-	r.cleanup = newCleanup(old.IPv4, next.IPv4, gone)
+	if err == nil {
+		r.cleanups = append(r.cleanups, newCleanup(old.IPv4, next.IPv4, gone))
+	}
 	return results, err
 }
 
