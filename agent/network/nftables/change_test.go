@@ -116,3 +116,15 @@ func TestAChangeByNetlinkDoesNotGoToAFormerNamespace(t *testing.T) {
 		return nil
 	}))
 }
+
+func TestNetlinkChanges10000ElementsAtOnce(t *testing.T) {
+	networktest.NeedKernel(t)
+	first, _ := tableStates(t)
+	k, f := networktest.NewNamespace(t), &Firewall{}
+	loadTables(t, k, f, first)
+	many := emptyLike(first[0])
+	for i := range 10_000 {
+		many.Elements[plan.Element{Set: "draining", Key: fmt.Sprintf("10.9.%d.%d", i/256, i%256)}] = "10.8.0.1"
+	}
+	must(t, f.Change(networktest.Path(k), []plan.Ruleset{emptyLike(first[0]), first[1]}, []plan.Ruleset{many, first[1]}))
+}

@@ -13,6 +13,9 @@ import (
 	"github.com/skep-project/skep/agent/network/netns"
 )
 
+// maxTransaction is the send buffer in bytes. A change that does not fit fails, and needs nft.
+const maxTransaction = 16 << 20
+
 // A tableSocket changes the nftables tables of a network namespace. It stays open between two changes: to close one, the
 // kernel waits until no packet uses the objects that the last change has deleted. This can take longer than the change.
 //
@@ -37,6 +40,9 @@ func openTableSocket(path string) (*tableSocket, error) {
 			return err
 		}
 		s.file = os.NewFile(uintptr(descriptor), "nftables")
+		if unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, maxTransaction) != nil { // in a user namespace
+			_ = unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUF, maxTransaction) // up to net.core.wmem_max
+		}
 		limit := unix.NsecToTimeval(int64(nftTimeout))
 		return errors.Join(
 			unix.SetsockoptTimeval(descriptor, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &limit),
