@@ -45,6 +45,40 @@ func TestManyDeadHostsDoNotSilenceALiveOne(t *testing.T) {
 	})
 }
 
+// TestAKeyChangeWithoutManagersResetsNothing loses the first handshake with the new key. A third host fails as a clock: when it
+// is lost, the second one has been silent for longer.
+func TestAKeyChangeWithoutManagersResetsNothing(t *testing.T) {
+	w := newWire(t)
+	b := newBalanced(t, w, networktest.WireGuardOn)
+	local := b.Task(1, b.Services[0], b.Networks[0], "10.0.1.21")
+	p := &pair{Swarm: b.Swarm, h1: b.h1, h2: b.h2}
+	p.offerKey(t, 102)
+	c1 := b.h1.attach("c1", local)
+	for _, h := range []*host{b.h1, b.h2} {
+		(&balanced{h1: h}).awaitNodes(t, 2, 0)
+		h.applied()
+	}
+	open := []connection{dial(t, c1, "10.0.1.12:81", b.c2), dial(t, b.c2, "10.0.1.21:81", c1)}
+	nft := func(commands string) {
+		must(t, b.h1.kernel.Do(func() error { return networktest.Nft(t.Context(), commands) }))
+	}
+	nft("table ip cut { chain in { type filter hook input priority 0; ip saddr 10.99.0.12 drop; }; }")
+	p.useKey(t)
+	b.awaitNodes(t, 1, 1)
+	w.cutOff(b.h3)
+	b.h1.awaitLost(3, func(outages) {})
+	for _, c := range open {
+		_, err := c.client.Write([]byte{0})
+		must(t, err)
+	}
+	nft("delete table ip cut")
+	for _, c := range open {
+		_, err := c.client.Write([]byte{0})
+		must(t, err)
+		c.exchange(t, 10)
+	}
+}
+
 func TestARestartOfTheTunnelProcessResetsNothing(t *testing.T) {
 	w := newWire(t)
 	w.tunnelOnly = map[uint32]bool{3: true}
