@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -22,7 +23,7 @@ func TestABatchReachesAHostWhoseRouteHasASmallerMTU(t *testing.T) {
 	must(t, err)
 	for _, address := range []string{networktest.Outside, "fd99::200"} {
 		t.Run(address, func(t *testing.T) {
-			bind := retryingBind{conn.NewDefaultBind()}
+			bind := newBind()
 			must(t, host.Do(func() (err error) {
 				_, _, err = bind.Open(0)
 				return err
@@ -52,5 +53,30 @@ func TestABatchReachesAHostWhoseRouteHasASmallerMTU(t *testing.T) {
 				delete(missing, string(got[:length]))
 			}
 		})
+	}
+}
+
+func TestPacketsReachTheirAddressesWhenTheFamiliesAlternate(t *testing.T) {
+	lan := networktest.NewLAN(t)
+	host, bind := lan.Connect(11), newBind()
+	var other net.PacketConn
+	must(t, lan.Outside.Do(func() (err error) {
+		other, err = net.ListenPacket("udp", ":51820")
+		return err
+	}))
+	defer other.Close()
+	must(t, other.SetDeadline(time.Now().Add(networktest.Timeout)))
+	for range 2 { // WireGuard opens the bind again for a new port
+		must(t, host.Do(func() (err error) {
+			_, _, err = bind.Open(0)
+			return err
+		}))
+		for _, address := range slices.Repeat([]string{networktest.Outside, "fd99::200"}, 10) {
+			must(t, bind.Send([][]byte{{0}}, &conn.StdNetEndpoint{AddrPort: netip.AddrPortFrom(netip.MustParseAddr(address), 51820)}))
+			if _, _, err := other.ReadFrom([]byte{0}); err != nil {
+				t.Fatalf("packet to %s: %v, want its arrival", address, err)
+			}
+		}
+		must(t, bind.Close())
 	}
 }

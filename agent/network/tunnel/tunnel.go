@@ -21,7 +21,6 @@ import (
 	"strings"
 	"time"
 
-	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
@@ -63,7 +62,7 @@ func Run(ctx context.Context, c Config, reload <-chan os.Signal, ready func()) e
 	if err != nil {
 		return fmt.Errorf("start tunnel: %w", err)
 	}
-	t.Device = device.NewDevice(t.link, retryingBind{conn.NewDefaultBind()}, wireguardLog(c.Log))
+	t.Device = device.NewDevice(t.link, newBind(), wireguardLog(c.Log))
 	defer t.Close()
 	if err := errors.Join(t.load(), t.Up()); err != nil {
 		return fmt.Errorf("start tunnel: %w", err)
