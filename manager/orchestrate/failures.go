@@ -49,19 +49,6 @@ func (p *planner) findLastChoices() {
 			p.result.Starting[revision] = p.startingTasks(revision)
 		}
 	}
-	for i := range p.Tasks {
-		if t := &p.Tasks[i]; t.Stuck {
-			p.addLastChoice(t.Revision, t.Node)
-			p.addLastChoice(p.svc.GetTarget(), t.Node)
-		}
-	}
-}
-
-func (p *planner) addLastChoice(revision uint64, node id.ID) {
-	if p.result.LastChoices[revision] == nil {
-		p.result.LastChoices[revision] = make(map[id.ID]int64)
-	}
-	p.result.LastChoices[revision][node] = p.now
 }
 
 // forgetRejections deletes the nodes that have started a task of the revision since their rejection. It also deletes the rejections from

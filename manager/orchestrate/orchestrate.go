@@ -83,7 +83,7 @@ type Result struct {
 	// Nodes has, by slot, the node for a task that has none yet. In other slots, or if that node refuses the task,
 	// package schedule chooses.
 	Nodes map[uint64]id.ID
-	// LastChoices has, by revision, the nodes on which its tasks fail or are stuck, for schedule.Group.
+	// LastChoices has, by revision, the nodes on which its tasks fail, for schedule.Group.
 	LastChoices map[uint64]map[id.ID]int64
 	// Starting has, for each revision that nodes have rejected, the number of its tasks that each node is starting, for
 	// schedule.Group.

@@ -96,14 +96,6 @@ func TestAStuckTaskServesUntilItsSuccessorDoes(t *testing.T) {
 	}
 }
 
-func TestTheNodeOfAStuckTaskIsTheLastChoice(t *testing.T) {
-	t.Parallel()
-	r := checkHandover(t, handoverCase{svc: svc(1), tasks: []Task{newTask(1, 1, isStuck)}, want: "1: overlap r1"})
-	if r.LastChoices[1][nodeN(1)] == 0 {
-		t.Errorf("last choices %v, want node 1", r.LastChoices)
-	}
-}
-
 func TestAnUpdateKeepsTheLastProgramUntilAnEndedOneIsReplaced(t *testing.T) {
 	t.Parallel()
 	tasks := func(first ...func(*Task)) []Task {

@@ -38,6 +38,8 @@ type round struct {
 	hasOldAgents bool
 	// hasFaultyNodes is true if a node is sick or has a condition.
 	hasFaultyNodes bool
+	// suspects are the last choices of all services, each with the result of lastSick.
+	suspects map[id.ID]int64
 	// knownRefuges contains the results of refuges.
 	knownRefuges map[refusalKey][]id.ID
 	// networks contains the free addresses of the networks that the round has used.
@@ -74,8 +76,8 @@ type outcome struct {
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		knownRefuges: make(map[refusalKey][]id.ID),
-		prospects:    make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
+		knownRefuges: make(map[refusalKey][]id.ID), suspects: make(map[id.ID]int64),
+		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
 	if len(w.dirty) == 0 {
 		return r
 	}
@@ -85,6 +87,9 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 		r.reapNodes[node] = f.reap
 		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty()
 		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
+		if at := w.lastSick(f); at != 0 {
+			r.suspects[node] = at
+		}
 		if !f.pending { // else a global job would wait for it
 			r.planNodes[node] = f.plan
 		}
@@ -176,6 +181,7 @@ func (r *round) group(rev revision) *schedule.Group {
 	}
 	g.Unreadable = cmp.Or(g.Unreadable, r.brokenRules(rev, team))
 	g.Encrypted = r.snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
+	g.LastChoices = r.suspects
 	r.groups[rev] = &g
 	return &g
 }

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -35,6 +36,7 @@ func (sp *servicePlanner) plan(s orchestrate.Situation) orchestrate.Result {
 	sp.named, sp.deferred = plan.Nodes, plan.Deferred
 	for number, nodes := range plan.LastChoices {
 		g := sp.group(revision{sp.id, number})
+		maps.Copy(nodes, sp.suspects)
 		g.LastChoices, g.Starting = nodes, plan.Starting[number]
 	}
 	return plan

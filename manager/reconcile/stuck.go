@@ -7,6 +7,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
+	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -25,6 +26,23 @@ func (f *nodeFacts) faulty() bool { return f != nil && (f.sick != nil || f.start
 
 func (f *nodeFacts) startsNothing() bool {
 	return f.place.Condition != 0 && f.place.Condition != diskPressure
+}
+
+// hasStuckContainer reports whether a task is stuck on the node, although its disk and its runtime answer.
+func (f *nodeFacts) hasStuckContainer() bool {
+	return !f.hasCause(sickness.Disk, sickness.Runtime) && slices.ContainsFunc(f.sick.GetUnresponsiveTasks(), (*modelv1.UnresponsiveTask).GetStuck)
+}
+
+// lastSick returns the last time at which a node was sick, or 0 if that does not count any more. An end that is only
+// slow does not count.
+func (w *watcher) lastSick(f *nodeFacts) int64 {
+	if f.hasCause(sickness.Disk, sickness.Runtime, sickness.Shim) || f.hasStuckContainer() {
+		return w.now.UnixNano()
+	}
+	if at, ok := w.stuckAt[f.place.ID]; ok && w.now.Sub(at) < slot.FailureWindow {
+		return at.UnixNano()
+	}
+	return 0
 }
 
 // addSickness sets the fields of planned that tell whether the node of t can observe, start and stop it.

@@ -34,6 +34,9 @@ type watcher struct {
 	// globals contains the global services, with the reasons of the nodes that get no new task.
 	globals map[id.ID]map[id.ID]string
 	nodes   map[id.ID]*nodeFacts
+	// stuckAt contains the last time at which a node had a stuck container. Only a start proves its repair, so the state cannot
+	// show it. A new leader begins without these times, and can lose one more start on such a node.
+	stuckAt map[id.ID]time.Time
 	// emptier contains the nodes with a deadline on which a task has just ended. Other tasks there can wait for that.
 	emptier map[id.ID]struct{}
 	// lastAddresses contains the address that was planned last in each network. The next one
@@ -120,7 +123,7 @@ func newWatcher(s *store.Store) *watcher {
 		store: s,
 		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindTeam},
 			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume}),
-		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time),
+		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time), stuckAt: make(map[id.ID]time.Time),
 		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string), emptier: make(map[id.ID]struct{}),
 	}
 	w.reset(s.Snapshot())
@@ -235,8 +238,12 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 		f = nodeFactsOf(n)
 	}
 	old := w.nodes[node]
+	if old != nil && old.hasStuckContainer() {
+		w.stuckAt[node] = w.now
+	}
 	if f == nil {
 		delete(w.nodes, node)
+		delete(w.stuckAt, node)
 	} else {
 		w.nodes[node] = f
 	}
