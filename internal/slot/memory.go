@@ -64,7 +64,7 @@ func (r *Reader) Recall(t *Task) *modelv1.SlotMemory {
 	if policy.GetMaxDelay() > 0 {
 		m.ShortRuns++
 	}
-	if t.RegistryUnreachable && t.Run == 0 && t.Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT { // a run and an update must end
+	if t.RegistryUnreachable && t.Run == 0 { // a run must end, or a wrong name of a registry would block the next ones
 		return m
 	}
 	m.Ends++

@@ -53,10 +53,10 @@ func TestAScheduledJobRunsAgainAfterTheNameOfItsRegistryIsCorrected(t *testing.T
 	})
 }
 
-func TestAnUpdateWithLimitedAttemptsEndsIfItsRegistryNeverAnswers(t *testing.T) {
+func TestAnUpdatePausesIfItsRegistryNeverAnswers(t *testing.T) {
 	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 1, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
-			s.Spec.Restart.MaxAttempts, s.Spec.Update.FailureAction = 2, modelv1.FailureAction_FAILURE_ACTION_CONTINUE
+			s.Spec.Restart.MaxAttempts, s.Spec.Update.FailureAction = 2, modelv1.FailureAction_FAILURE_ACTION_PAUSE
 		})
 		f.settleFor(time.Minute)
 		tc.edit(1, reserving(0), nil)
@@ -76,6 +76,26 @@ func TestASlotIsWithItsDataAfterAnOutageOfTheRegistry(t *testing.T) {
 				c.update(modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST)
 				c.agents.withoutRegistry(outage, anyTask)
 				c.wantOn(2)
+			})
+		})
+	}
+}
+
+func TestAnUpdateDuringAnOutageOfTheRegistryLeavesASlotAllItsAttempts(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []time.Duration{8 * time.Second, 10 * time.Minute} {
+		t.Run(outage.String(), func(t *testing.T) {
+			runDataCluster(t, nil, func(c *dataCluster) {
+				c.edit(1, nil, func(s *modelv1.Service) {
+					s.Spec.Restart.MaxAttempts, s.Spec.Update.FailureAction = 2, modelv1.FailureAction_FAILURE_ACTION_CONTINUE
+				})
+				c.update(modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST)
+				c.agents.withoutRegistry(outage, ofRevision(2))
+				c.wantOn(2)
+				for range 2 {
+					c.crash()
+					c.wantOn(2)
+				}
 			})
 		})
 	}
