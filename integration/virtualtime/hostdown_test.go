@@ -102,3 +102,18 @@ func TestLeaderTransfersLeadershipAtHostShutdown(t *testing.T) {
 		})
 	})
 }
+
+func TestATaskWithALocalVolumeWaitsFiveMinutesForAHostThatHasShutDown(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		_, w := h.run(replicated("app", 1), templateWithData())
+		w.powerOff()
+		h.pass(4 * time.Minute)
+		w.boot()
+		w.start()
+		h.pass(10 * time.Second)
+		h.want(len(w.containers.Running()) == 1, "the task has left its data")
+		w.powerOff()
+		h.pass(5*time.Minute + 5*time.Second)
+		h.want(len(h.appHosts()) == 1, "the task still waits")
+	})
+}

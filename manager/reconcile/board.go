@@ -75,20 +75,25 @@ func (r *round) roomOf(rev revision, known map[revision]room) room {
 	return needs
 }
 
-// hasRoom reports whether t has a reservation of its own. A held task shares that of its predecessor. A task with a pinned
-// volume keeps it during the restart delay, because the next one can run nowhere else.
+// hasRoom reports whether t has a reservation of its own. A held task shares that of its predecessor. A task with data
+// on its node keeps it during the restart delay, because the next one needs that node.
 func (r *round) hasRoom(t *store.Task) bool {
 	switch {
 	case t.Node.IsZero(), t.Held():
 		return false
 	case !t.Terminal():
 		return true
-	case len(t.Volumes) == 0, t.Desired > taskstate.Running, t.Run != 0, t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
+	case t.Desired > taskstate.Running, t.Run != 0, t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
+		return false
+	case len(t.Volumes) > 0:
+	case len(LocalVolumes(r.snap, t)) == 0, slices.ContainsFunc(slotTasks(r.snap, t.Service, slotOf(t)), isPlaced): // its successor has the room
 		return false
 	}
 	_, again := r.restartTime(t)
 	return again
 }
+
+func isPlaced(t *store.Task) bool { return t.HoldsReplica() && !t.Node.IsZero() }
 
 // predecessor returns the task in whose room a new task of the slot is placed, or nil. It must have ended, unless the new
 // task is held.

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
@@ -17,6 +18,9 @@ import (
 // were rejections.
 const dataNodeAttempts = 5
 
+// rebootPatience is the time for which a slot waits for the host with its data after a clean shutdown. It then starts elsewhere.
+const rebootPatience = 5 * time.Minute
+
 // placeWithData places the task of r on the node with the local volumes of its slot, or lets it wait for that node. It returns
 // false if the slot has no such node, or the node cannot run the task.
 func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *outcome) (placement, bool) {
@@ -30,7 +34,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 		return placement{}, false
 	}
 	g.DataNode = data.Node
-	if f.startsNothing() && sp.gaveUp(tasks) {
+	if t := sp.abandoned(tasks); t != nil && (f.startsNothing() || sp.startHung(t, data.Node) && sp.hasUntriedNode(g)) {
 		return placement{}, false
 	}
 	old, last := sp.predecessorOf(g, r), sp.predecessor(sp.id, slotKey{slot: r.slot}, true)
@@ -54,7 +58,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 			return placement{node: data.Node, attachments: sp.attach(sp.templateNetworks(number))}, true
 		}
 		reason += ", until the former task has stopped; an update needs the order stop-first"
-	case !g.AwaitsContact(f.place):
+	case !g.AcceptsOnReturn(f.place), sp.isLost(f, o):
 		return placement{}, false
 	}
 	reason = phrase.VolumeOn(data.Volume, f.plan.Name) + ", which " + reason
@@ -62,15 +66,33 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 	return placement{reason: reason}, true
 }
 
-// gaveUp reports whether the last placed incumbent among tasks, those of one slot, is replaced because of its node.
-func (sp *servicePlanner) gaveUp(tasks []*store.Task) bool {
-	for _, t := range slices.Backward(tasks) {
-		if !t.Node.IsZero() && !t.Held() && t.Role != modelv1.TaskRole_TASK_ROLE_OVERLAPPING {
-			planned := sp.planTask(t)
-			return !planned.Wanted() && t.Reason != "" || planned.Stuck && (sp.changed[t.ID] || !planned.WritesData)
-		}
+// isLost reports whether a node is down, and no reboot explains that. Otherwise it sets the wake time.
+func (sp *servicePlanner) isLost(f *nodeFacts, o *outcome) bool {
+	until := time.Unix(0, f.reap.LostSince).Add(rebootPatience)
+	if f.place.Stopping && sp.now.Before(until) {
+		o.wakeAt(until)
+		return false
 	}
-	return false
+	return f.reap.Down
+}
+
+// abandoned returns the last placed incumbent among tasks, those of one slot, if it is replaced because of its node, or nil.
+func (sp *servicePlanner) abandoned(tasks []*store.Task) *store.Task {
+	for _, t := range slices.Backward(tasks) {
+		if t.Node.IsZero() || t.Held() || t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING {
+			continue
+		}
+		if planned := sp.planTask(t); !planned.Wanted() && t.Reason != "" || planned.Stuck && (sp.changed[t.ID] || !planned.WritesData) {
+			return t
+		}
+		break
+	}
+	return nil
+}
+
+// startHung reports whether the abandoned task t was stuck on node before it ran. No condition shows such a fault.
+func (sp *servicePlanner) startHung(t *store.Task, node id.ID) bool {
+	return t.Node == node && t.RanAt == 0 && sp.suspects[node] != 0
 }
 
 func (sp *servicePlanner) staysRunning(t *store.Task) bool {

@@ -229,7 +229,7 @@ func isHeld(plan orchestrate.SlotPlan) bool { return plan.Role == modelv1.TaskRo
 
 // predecessorOf returns the task in whose room the task of r is placed, or nil.
 func (sp *servicePlanner) predecessorOf(g *schedule.Group, r placementRequest) *schedule.Predecessor {
-	if !r.held && len(g.Volumes) == 0 {
+	if !r.held && len(g.Volumes) == 0 && g.DataNode.IsZero() {
 		return nil
 	}
 	return sp.predecessor(sp.id, slotKey{slot: r.slot}, r.held)

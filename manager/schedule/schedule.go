@@ -276,13 +276,14 @@ func (g *Group) Refusal(n *Node) string {
 	return reason
 }
 
-// AwaitsContact reports whether n gets no task of the group only because it is not connected. It is ready or down within a lease.
-func (g *Group) AwaitsContact(n Node) bool {
-	if n.State == modelv1.NodeState_NODE_STATE_READY || n.State == modelv1.NodeState_NODE_STATE_DOWN {
-		return false
+// AcceptsOnReturn reports whether n gets no task of the group only because it is paused, shuts down or is not ready.
+func (g *Group) AcceptsOnReturn(n Node) bool {
+	refuses := g.Refusal(&n) != ""
+	n.State, n.Stopping = modelv1.NodeState_NODE_STATE_READY, false
+	if n.Availability == modelv1.Availability_AVAILABILITY_PAUSE {
+		n.Availability = modelv1.Availability_AVAILABILITY_ACTIVE
 	}
-	n.State = modelv1.NodeState_NODE_STATE_READY
-	return g.Refusal(&n) == ""
+	return refuses && g.Refusal(&n) == ""
 }
 
 // A Board is the scheduler's view of the cluster during one round of placements. It must
