@@ -48,6 +48,8 @@ type Config struct {
 	StateDir string
 	// KEK encrypts the journal. Required.
 	KEK sealed.Secret
+	// BeforeJournalWrite lets tests delay or fail each commit of the journal. May be nil.
+	BeforeJournalWrite func() error
 	// Dial returns a connection to a manager, which the agent closes. The connection uses
 	// keepalive and verifies the manager's certificate and node id. Required.
 	Dial func(ctx context.Context, manager *cav1.Manager) (*grpc.ClientConn, error)
@@ -181,6 +183,7 @@ func (a *Agent) Run(ctx context.Context) error {
 			a.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "closing the agent's journal failed, its last changes may be lost", slog.Any("err", err))
 		}
 	}()
+	journal.BeforeWrite = a.cfg.BeforeJournalWrite
 	w, c, err := a.assemble(journal)
 	if err != nil {
 		return fmt.Errorf("agent: %w", err)

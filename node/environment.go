@@ -11,7 +11,7 @@ import (
 )
 
 // Environment replaces the network, the unix socket and the container runtime of a node.
-// Tests use it to run whole nodes in one process. Every function is required.
+// Tests use it to run whole nodes in one process. Fields are required unless they may be nil.
 type Environment struct {
 	// Listen opens the port for other nodes.
 	Listen func(address string) (net.Listener, error)
@@ -26,6 +26,8 @@ type Environment struct {
 	Runtime func(cluster, node id.ID, identities exec.Identities) exec.Runtime
 	// Observer receives every change of the state while the node is a manager. May be nil.
 	Observer store.Observer
+	// BeforeJournalWrite can delay or fail each commit of the agent's journal. May be nil.
+	BeforeJournalWrite func() error
 }
 
 func (e *Environment) listen(address string) (net.Listener, error) {
@@ -54,6 +56,14 @@ func (e *Environment) observer() store.Observer {
 		return nil
 	}
 	return e.Observer
+}
+
+// beforeJournalWrite returns nil outside of tests.
+func (e *Environment) beforeJournalWrite() func() error {
+	if e == nil {
+		return nil
+	}
+	return e.BeforeJournalWrite
 }
 
 // runtime is a container runtime with background work. Run must run as long as the

@@ -121,7 +121,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 			DockerSockets: describeSockets(n.cfg.DockerSockets),
 		},
 		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
-		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(),
+		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(), BeforeJournalWrite: n.cfg.Environment.beforeJournalWrite(),
 		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.network.Restore, OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
 	})
 	if err != nil {

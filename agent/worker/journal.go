@@ -50,6 +50,9 @@ var (
 // the whole queue. If a commit fails, the next one includes its writes, so a full disk
 // delays writes but loses none.
 type Journal struct {
+	// BeforeWrite lets tests delay or fail each commit. It is set before the first one and may be nil.
+	BeforeWrite func() error
+
 	dir           *os.Root
 	db            *bolt.DB      // guarded by commitLock
 	kek           sealed.Secret // guarded by commitLock
@@ -208,7 +211,7 @@ func (j *Journal) commit(b *batch) error {
 	defer close(b.ended)
 	if len(b.writes) > 0 {
 		begin := time.Now()
-		b.err = j.db.Update(func(tx *bolt.Tx) error { return j.putAll(tx, b.writes) })
+		b.err = j.store(b.writes)
 		j.commitTimes.Since(begin)
 		if b.err != nil {
 			b.err = fmt.Errorf("write the agent's journal: %w", b.err)
@@ -217,6 +220,16 @@ func (j *Journal) commit(b *batch) error {
 		b.writes = nil // tasks keep the batch
 	}
 	return b.err
+}
+
+// store writes rows in one transaction. The caller holds commitLock.
+func (j *Journal) store(writes []write) error {
+	if j.BeforeWrite != nil {
+		if err := j.BeforeWrite(); err != nil {
+			return err
+		}
+	}
+	return j.db.Update(func(tx *bolt.Tx) error { return j.putAll(tx, writes) })
 }
 
 // recordResult records the result of b's commit and queues its writes again if it failed. The

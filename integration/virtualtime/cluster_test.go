@@ -130,6 +130,8 @@ func (h *host) start() {
 		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime, Observer: h.c.observer},
 		HostDown:    h.down, Log: h.c.log.loggerOf(h.name),
 	}
+	containers := h.containers
+	cfg.Environment.BeforeJournalWrite = func() error { return containers.AwaitJournal(ctx) } // a hung write is lost with the daemon
 	go func() { h.ended <- node.Run(ctx, cfg, func() { close(began) }) }()
 	select {
 	case <-began:

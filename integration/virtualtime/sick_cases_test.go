@@ -44,12 +44,6 @@ func (sc *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (i
 	return storedID(t.GetId()), sc.hostOf(storedID(t.GetNode()))
 }
 
-func (sc *sickCase) hangIn(w *host, calls exectest.Calls) {
-	sc.disturb("%s hangs in the calls %08b", w.name, calls)
-	sc.sick[w] = true
-	w.containers.Hang(calls)
-}
-
 // appHosts returns the host of each program of "app" that runs.
 func (sc *sickCase) appHosts() (hosts []*host) {
 	for task, w := range sc.programs() {

@@ -17,14 +17,14 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// TestServicesConvergeOnSickHosts lets calls of the runtime hang on workers and managers, in an order chosen from a seed, while
+// TestServicesConvergeOnSickHosts lets calls of the runtime and the journal hang on workers and managers, in an order chosen from a seed, while
 // programs end and operators update and drain. Twice a second, it compares the state with the containers, see sickRules.
 func TestServicesConvergeOnSickHosts(t *testing.T) {
 	for seed := *historyFrom; seed < *historyFrom+*historyCount; seed++ {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			withSickHosts(t, seed, func(h *sickHistory) {
 				for range sickSteps {
-					oneOf(h.rng, h.hang, h.hang, h.hang, h.cure, h.endPrograms, h.endPrograms, h.update, h.update, h.drain, h.damage)(oneOf(h.rng, h.c.hosts...))
+					oneOf(h.rng, h.hang, h.hang, h.hang, h.freeze, h.cure, h.endPrograms, h.endPrograms, h.update, h.update, h.drain, h.damage)(oneOf(h.rng, h.c.hosts...))
 					h.pass(oneOf(h.rng, time.Second, 5*time.Second, 20*time.Second, 100*time.Second))
 				}
 				h.finish()
@@ -104,8 +104,16 @@ func (h *sickHistory) createPin(w *host, name string) {
 }
 
 func (h *sickHistory) hang(w *host) {
-	calls := exectest.Calls(1)<<h.rng.IntN(7) | oneOf(h.rng, 0, 0, exectest.Kills)
-	h.disturb("%s hangs in the calls %08b", w.name, calls)
+	h.hangIn(w, exectest.Calls(1)<<h.rng.IntN(7)|oneOf(h.rng, 0, 0, exectest.Kills))
+}
+
+// freeze lets the disk of the journal hang. The runtime can have the same one.
+func (h *sickHistory) freeze(w *host) {
+	h.hangIn(w, exectest.Journal|oneOf(h.rng, 0, exectest.Writes, exectest.Writes|exectest.Kills))
+}
+
+func (h *sickHistory) hangIn(w *host, calls exectest.Calls) {
+	h.disturb("%s hangs in the calls %09b", w.name, calls)
 	h.sick[w] = true
 	w.containers.Hang(calls)
 }

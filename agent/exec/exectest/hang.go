@@ -6,8 +6,8 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 )
 
-// Calls is a set of calls to a runtime.
-type Calls uint8
+// Calls is a set of calls to a runtime or a disk.
+type Calls uint16
 
 // The calls that can hang.
 const (
@@ -19,6 +19,7 @@ const (
 	Exits                     // Wait, after the end of the process
 	Stops                     // Shutdown
 	Kills                     // ForceStop, as for a process that waits in the kernel
+	Journal                   // AwaitJournal
 )
 
 // Hang makes calls wait until their context ends, or until the next Hang leaves them out. The containers continue to run.
@@ -45,6 +46,9 @@ func (h *Host) answer(ctx context.Context, calls Calls) error {
 		}
 	}
 }
+
+// AwaitJournal waits while the disk of the agent's journal hangs, or until ctx ends.
+func (h *Host) AwaitJournal(ctx context.Context) error { return h.answer(ctx, Journal) }
 
 func (r *runtime) ProbeWrite(ctx context.Context) error { return r.host.answer(ctx, Reads|Writes) }
 
