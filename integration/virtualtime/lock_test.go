@@ -100,12 +100,32 @@ func (h *host) countSealed() map[uint32]int {
 		h.c.t.Fatal(err)
 	}
 	for path, data := range files {
+		data = withoutPadding(data)
 		for key := uint32(1); key < 20 && strings.Contains(path, "/raft/"); key++ {
 			found[key] += bytes.Count(data, []byte{8, 1, 16, byte(key), 26, 16})
 			found[key] += bytes.Count(data, append([]byte("skepbox\x01"), binary.BigEndian.AppendUint32(nil, key)...))
 		}
 	}
 	return found
+}
+
+// withoutPadding cuts off the zeros at the end of a preallocated file, in whole blocks.
+func withoutPadding(data []byte) []byte {
+	zeros := make([]byte, 4096)
+	for bytes.HasSuffix(data, zeros) {
+		data = data[:len(data)-len(zeros)]
+	}
+	return data
+}
+
+// untilOnDisk is until for a condition that reads the hosts' files. It checks once a second, because each log has 128 MB.
+func (c *cluster) untilOnDisk(most time.Duration, what string, ok func() bool) {
+	c.t.Helper()
+	for began := time.Now(); !ok(); time.Sleep(time.Second) {
+		if time.Since(began) >= most {
+			c.t.Fatalf("timed out after %v waiting for: %s", most, what)
+		}
+	}
 }
 
 // sealedOnlyWith reports whether all encrypted data on the host uses the given data key.
@@ -303,12 +323,12 @@ func TestReturningManagerCompletesKeyRotation(t *testing.T) {
 		last := ms[2]
 		last.kill()
 		ms[0].autolock(true)
-		c.until(30*time.Second, "the new data key on both running managers", func() bool { return ms[0].sealedOnlyWith(2) && ms[1].sealedOnlyWith(2) })
+		c.untilOnDisk(30*time.Second, "the new data key on both running managers", func() bool { return ms[0].sealedOnlyWith(2) && ms[1].sealedOnlyWith(2) })
 		if ms[0].keyRotationComplete(2, 3) || !last.sealedOnlyWith(1) {
 			t.Error("the rotation is complete for a stopped manager, want it incomplete")
 		}
 		last.start()
-		c.until(30*time.Second, "the new data key on the restarted manager", func() bool { return ms[0].keyRotationComplete(2, 3) && last.sealedOnlyWith(2) })
+		c.untilOnDisk(30*time.Second, "the new data key on the restarted manager", func() bool { return ms[0].keyRotationComplete(2, 3) && last.sealedOnlyWith(2) })
 		if n := last.info().GetLockNumber(); n != 1 {
 			t.Errorf("the manager is locked with key %d, want 1", n)
 		}
@@ -338,7 +358,7 @@ func TestKeyRotationSurvivesLeaderLoss(t *testing.T) {
 				if leader.info().GetState() == localv1.State_STATE_LOCKED {
 					leader.mustUnlock(key)
 				}
-				c.until(60*time.Second, "the end of the rotation", func() bool {
+				c.untilOnDisk(60*time.Second, "the end of the rotation", func() bool {
 					active := ms[1].record().GetDataKey().GetActive()
 					if active < 2 || !ms[1].keyRotationComplete(active, 3) {
 						return false

@@ -187,7 +187,7 @@ func TestADataKeyIsReplacedOnlyWhenBothManagersHaveIt(t *testing.T) {
 			return active > 1 && ms[1].keyRotationComplete(active, 2)
 		})
 		active := ms[1].record().GetDataKey().GetActive()
-		c.until(time.Minute, "only data under the next key on the witness", func() bool { return w.sealedOnlyWith(active) })
+		c.untilOnDisk(time.Minute, "only data under the next key on the witness", func() bool { return w.sealedOnlyWith(active) })
 		w.checkBlind()
 	})
 }
