@@ -18,6 +18,13 @@ func (r Report) finalFailure() error {
 			reason := formatter.Cut(strings.Join(strings.Fields(cmp.Or(s.Error, taskstate.Name(s.State))), " "), maxErrorWidth)
 			return fmt.Errorf("task %s has ended and the restart policy does not restart it: %s", s.Name, reason)
 		}
+	}
+	return r.registryFailure()
+}
+
+// registryFailure returns the error of the first slot that has further attempts only because its registry is unreachable, or nil.
+func (r Report) registryFailure() error {
+	for _, s := range r.Slots {
 		if s.awaitsRegistry {
 			return fmt.Errorf("task %s starts when its registry answers: %s", s.Name, formatter.Cut(s.Error, maxErrorWidth))
 		}

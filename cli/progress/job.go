@@ -70,6 +70,10 @@ func (v *View) jobReport() Report {
 		r.Fault = v.missingImage(min(r.Total, max(r.job.limit, 1)), func(t *modelv1.Task) bool { return t.GetRun() == run.GetNumber() })
 	}
 	switch state := run.GetState(); state {
+	case modelv1.JobRunState_JOB_RUN_STATE_RUNNING:
+		if r.Fault == nil && !slices.ContainsFunc(r.Slots, func(s Slot) bool { return s.State == taskstate.Running }) {
+			r.Fault = r.registryFailure()
+		}
 	case modelv1.JobRunState_JOB_RUN_STATE_COMPLETED:
 		// After a change of the completions, the run continues.
 		r.Converged = r.Done >= r.Total

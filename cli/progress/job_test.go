@@ -31,6 +31,9 @@ func TestProgressOfAJob(t *testing.T) {
 	running, completed, failed := modelv1.JobRunState_JOB_RUN_STATE_RUNNING, modelv1.JobRunState_JOB_RUN_STATE_COMPLETED, modelv1.JobRunState_JOB_RUN_STATE_FAILED
 	scheduled := job(running, "")
 	scheduled.NextRun, scheduled.Service.Spec.Schedule = 3600*1e9, &modelv1.Schedule{Cron: "@daily", Timezone: "Europe/Berlin"}
+	limited := job(running, "")
+	limited.Service.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: 1}
+	away := withoutRegistry(jobTask(2, 1, taskstate.Rejected, "y"))
 	neverRan := job(completed, "")
 	neverRan.Service.Job = nil
 	for _, tt := range []struct {
@@ -49,6 +52,10 @@ func TestProgressOfAJob(t *testing.T) {
 			frame: "job progress: 1 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: complete  , 2/3: new       , 3/3: new       "},
 		{name: "failed", m: completeMessage(job(failed, "1 of 3 tasks failed"), jobTask(2, 1, taskstate.Failed, "exit 7")),
 			fault: "run 2 of the job did not complete: task 1/3: exit 7", frame: "job progress: 0 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: exit 7, 2/3: new       , 3/3: new       "},
+		{name: "only the registry has kept an attempt", m: completeMessage(limited, away), fault: "task 1/3 starts when its registry answers: y",
+			frame: "job progress: 0 out of 3 complete, active tasks: 0 out of 2 tasks, 1/3: y, 2/3: new       , 3/3: new       "},
+		{name: "another task runs without the registry", m: completeMessage(limited, away, jobTask(2, 2, taskstate.Running, "")),
+			frame: "job progress: 0 out of 3 complete, active tasks: 1 out of 2 tasks, 1/3: y, 2/3: running   , 3/3: new       "},
 		{name: "no run yet", m: completeMessage(neverRan), converged: true, frame: "overall progress: 0 out of 0 tasks"},
 		{name: "a schedule starts no run", goal: progress.Goal{NoRun: true}, m: completeMessage(scheduled), converged: true, frame: "next run: 1970-01-01 02:00 CET"},
 	} {

@@ -325,6 +325,19 @@ func TestManySlotsShareTheReasonOfTheLastFailure(t *testing.T) {
 	}
 }
 
+func TestTheWaitForAnUpdateEndsIfOnlyTheRegistryHasKeptAnAttempt(t *testing.T) {
+	t.Parallel()
+	updating := service(1, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
+	updating.Service.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: 1}
+	old, next := task(1, 1, taskstate.Running, taskstate.Running, ""), withoutRegistry(task(1, 2, taskstate.Ready, taskstate.Rejected, "y"))
+	old.Task.Role, next.Task.Role = modelv1.TaskRole_TASK_ROLE_INCUMBENT, modelv1.TaskRole_TASK_ROLE_HELD
+	v := progress.NewView(progress.Goal{Update: true})
+	v.Apply(completeMessage(updating, old, next))
+	if got, want := fmt.Sprint(v.Report().Fault), "task 1/1 starts when its registry answers: y"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // withoutRegistry makes t the second task of its slot whose registry is unreachable.
 func withoutRegistry(t *controlv1.TaskView) *controlv1.TaskView {
 	t.Task.Status.RegistryUnreachable, t.Task.Role = true, modelv1.TaskRole_TASK_ROLE_INCUMBENT

@@ -136,7 +136,9 @@ func (v *View) Report() Report {
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
 	surplus := v.slots(&r)
 	r.Converged = r.Done >= r.Total && !surplus
-	if !rollout.Of(svc).InProgress {
+	if rollout.Of(svc).InProgress {
+		r.Fault = r.registryFailure()
+	} else {
 		r.Fault = r.finalFailure()
 	}
 	message := v.explainFailure(svc.GetUpdate().GetMessage())

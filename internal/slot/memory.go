@@ -64,7 +64,7 @@ func (r *Reader) Recall(t *Task) *modelv1.SlotMemory {
 	if policy.GetMaxDelay() > 0 {
 		m.ShortRuns++
 	}
-	if t.RegistryUnreachable && t.Run == 0 { // a run must end, or a wrong name of a registry would block the next ones
+	if t.RegistryUnreachable {
 		return m
 	}
 	m.Ends++

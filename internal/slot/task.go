@@ -38,7 +38,7 @@ type Task struct {
 	MayRun bool
 	// Withdrawn is true if the task must not start on its node, because the pin that it was placed for has ended.
 	Withdrawn bool
-	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt, except in a job.
+	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.
 	RegistryUnreachable bool
 	// Unresponsive is true if the node cannot observe, start or stop the task, and Stuck if that has lasted too long.
 	// ProgramEnded is true if the node knows that no process of such a task is left.

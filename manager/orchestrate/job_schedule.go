@@ -121,12 +121,19 @@ func (p *jobPlanner) onlyRetries() (found bool) {
 			return false
 		}
 		last := &run[len(run)-1]
-		if stale := last.Live() && !last.Placed() && last.Revision != p.svc.GetTarget(); !stale && p.reader.Recall(last).GetEnds() == 0 {
+		if stale := last.Live() && !last.Placed() && last.Revision != p.svc.GetTarget(); !stale && !p.failedInRun(last) {
 			return false
 		}
 		found = true
 	}
 	return found
+}
+
+// failedInRun reports whether t or an earlier task of its slot has failed in the current run. An unreachable registry counts,
+// although it uses no attempt. Otherwise a wrong name of a registry would block all later runs.
+func (p *jobPlanner) failedInRun(t *Task) bool {
+	m := p.reader.Recall(t)
+	return m.GetEnds() > 0 || slices.ContainsFunc(m.GetFailures(), func(f *modelv1.TaskFailures) bool { return f.GetAt() > p.run.GetStartedAt() })
 }
 
 // endRetries fails the run in progress. A retry that has a node may end first.

@@ -29,13 +29,15 @@ func ofRevision(number uint64) func(*store.Task) bool {
 	return func(t *store.Task) bool { return t.Revision == number }
 }
 
-func TestAJobWithLimitedAttemptsFailsIfItsRegistryNeverAnswers(t *testing.T) {
+func TestAJobWithLimitedAttemptsCompletesAfterAnOutageOfTheRegistry(t *testing.T) {
 	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createJob(&modelv1.ReplicatedJob{Completions: 1, MaxConcurrent: 1}, nil)
 		tc.edit(1, nil, func(s *modelv1.Service) { s.Spec.Restart.MaxAttempts = 2 })
-		f.withoutRegistry(time.Hour, anyTask)
-		if got := tc.runs()[0].GetState(); got != modelv1.JobRunState_JOB_RUN_STATE_FAILED {
-			t.Errorf("after an hour the run is %v, want it failed", got)
+		f.withoutRegistry(10*time.Minute, anyTask)
+		f.complete = anyTask
+		f.settleFor(time.Minute)
+		if got := tc.runs()[0].GetState(); got != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+			t.Errorf("the run is %v, want it completed", got)
 		}
 	})
 }
