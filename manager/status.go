@@ -1,12 +1,15 @@
 package manager
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/manager/identity"
+	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -31,6 +34,18 @@ func (m *Manager) HasQuorum(ctx context.Context) bool { return m.awaitCommitted(
 
 // ClusterSpec returns the settings of the swarm in this manager's state. The caller must not modify them.
 func (m *Manager) ClusterSpec() *modelv1.ClusterSpec { return m.store.Snapshot().Cluster().GetSpec() }
+
+// Leader returns the address and the keys of the leader in this manager's state, or nil if no known manager leads.
+func (m *Manager) Leader() *cav1.Manager {
+	snap := m.store.Snapshot()
+	node := snap.Member(m.raft.Status().Leadership().Leader).GetNode()
+	for _, entry := range identity.ManagerList(snap).GetManagers() {
+		if bytes.Equal(entry.GetNode(), node) {
+			return entry
+		}
+	}
+	return nil
+}
 
 // HandOver transfers leadership to another manager, if this one is the leader. This
 // manager continues to serve.

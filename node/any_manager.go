@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
@@ -15,9 +16,9 @@ import (
 // anyManager calls do with a connection to one manager after another until one answers.
 func (mem *member) anyManager(ctx context.Context, do func(context.Context, *grpc.ClientConn) error) error {
 	mem.mu.Lock()
-	list := slices.Clone(mem.me.Settings.GivenManagers.GetManagers())
+	given := mem.me.Settings.GivenManagers.GetManagers()
 	mem.mu.Unlock()
-	return firstAnswer(ctx, append(list, mem.managers().GetManagers()...), func(m *cav1.Manager) error {
+	return firstAnswer(ctx, slices.Concat(given, mem.leaderIfExpired(), mem.managers().GetManagers()), func(m *cav1.Manager) error {
 		conn, err := mem.dial(m)
 		if err != nil {
 			return rpc.Errorf(errdefs.ErrUnavailable, "%v", err)
@@ -25,6 +26,19 @@ func (mem *member) anyManager(ctx context.Context, do func(context.Context, *grp
 		defer conn.Close() // its one call has ended
 		return do(ctx, conn)
 	})
+}
+
+// leaderIfExpired returns the leader if this node is a manager whose certificate has expired. Those of the other managers may
+// have expired too, so that they forward no call. The agent's list can lack the leader, and gets no update without a session.
+func (mem *member) leaderIfExpired() []*cav1.Manager {
+	m, own := mem.snapshot().manager, mem.node.holder.Get()
+	if m == nil || own == nil || !time.Now().After(own.Identity.NotAfter) {
+		return nil
+	}
+	if leader := m.Leader(); leader != nil {
+		return []*cav1.Manager{leader}
+	}
+	return nil
 }
 
 // firstAnswer calls the managers one after another until one answers. It also calls the next one

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/agent/exec/exectest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -44,4 +45,25 @@ func TestFirstWriteAfterWeeksOffHasCorrectTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only the leader can renew a certificate then, because a manager with an expired one forwards no call.
+func TestAfterWeeksOffAManagerRenewsAtALeaderThatItsAgentDoesNotKnow(t *testing.T) {
+	inBubble(t, func(_ *testing.T, c *cluster) {
+		ms := c.managers(2, nil)
+		time.Sleep(time.Second)
+		ms[1].containers.Hang(exectest.Journal) // m2 does not store the list with m3
+		m3 := c.host("m3")
+		m3.join(ms[0], asManager)
+		ms[1].write("known", 5*time.Second)
+		ms[1].kill()
+		ms[0].write("missed", 5*time.Second) // so m2 cannot win an election
+		ms[0].kill()
+		m3.kill()
+		time.Sleep(21 * 24 * time.Hour)
+		ms[1].containers.Hang(0)
+		ms[1].start()
+		m3.start()
+		ms[1].write("after", 15*time.Second)
+	})
 }
