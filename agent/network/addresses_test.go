@@ -38,6 +38,7 @@ func newTrio(t *testing.T) *trio {
 	p.t3 = p.Task(3, p.Services[0], p.Networks[0], "10.0.1.13")
 	p.apply(3, p.h1, p.h2, p.h3)
 	p.c3 = p.h3.attach("c3", p.t3)
+	awaitContact(p.h1, p.h2, p.h3)
 	for _, from := range []testContainer{p.c1, p.c2, p.c3} {
 		for _, to := range []string{"10.0.1.11", "10.0.1.12", "10.0.1.13"} {
 			networktest.Eventually(t, func() error { // WireGuard repeats a lost handshake after 5 s

@@ -52,6 +52,7 @@ func newTeamSwarm(t *testing.T) *teamSwarm {
 		s.shop, s.bank, s.proxy = append(s.shop, h.attach("shop", tasks[0])), append(s.bank, h.attach("bank", tasks[1])), append(s.proxy, h.attach("proxy", tasks[2]))
 		serve(t, h.kernel, "host")
 	}
+	awaitContact(s.hosts...)
 	serve(t, w.ConnectHost(3), "host")
 	serve(t, w.Outside, "outside")
 	return s
