@@ -130,6 +130,20 @@ func TestATaskThatWasNotHealthyYetIsReplacedAfterABootWithoutTheRuntime(t *testi
 	})
 }
 
+func TestATaskWhoseStartTheJournalHasLostIsReplacedAfterABootWithoutTheRuntime(t *testing.T) {
+	withSickCase(t, 2, func(h *sickCase) {
+		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{StartDelay: 40 * time.Second} })
+		_, w := h.run(replicated("app", 1), templateWithData())
+		h.want(len(h.appHosts()) == 0, "the program has started before the disk hangs")
+		h.hangIn(w, exectest.Journal)
+		h.pass(40 * time.Second)
+		h.want(len(w.containers.Running()) == 1, "the program has not started")
+		h.damage(w)
+		h.pass(3 * time.Minute)
+		h.want(len(h.appHosts()) == 1, "no program runs after 3 minutes")
+	})
+}
+
 func TestAnUpdateKeepsTheLastProgramWhileTheOtherHasEndedOnASickNode(t *testing.T) {
 	withSickCase(t, 3, func(h *sickCase) {
 		task, w := h.run(replicated("app", 2), template("app:1"))

@@ -349,6 +349,8 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 	ls := agg.leases.nodes[node]
 	if l.GetConditions() != nil {
 		ls.health = l.GetConditions()
+	}
+	if l.GetConditions() != nil || len(ls.status.GetUnresponsiveTasks()) > 0 { // a task of keepEnded can have ended
 		agg.leases.applyHealth(agg.cfg.Store.Snapshot(), node, now)
 	}
 	if !agg.leases.stalled(ls) {
