@@ -1419,9 +1419,13 @@ type UpdateClusterRequest struct {
 	External []*v1.ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
 	// If the last scheduled backup has failed, the next one is due at once, also if the
 	// schedule stays the same.
-	RetryBackup   bool `protobuf:"varint,21,opt,name=retry_backup,json=retryBackup,proto3" json:"retry_backup,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RetryBackup bool `protobuf:"varint,21,opt,name=retry_backup,json=retryBackup,proto3" json:"retry_backup,omitempty"`
+	// Floating addresses to add, or whose options to replace. Their candidates are ignored. From feature level 5.
+	AddAddresses []*v1.FloatingAddress `protobuf:"bytes,22,rep,name=add_addresses,json=addAddresses,proto3" json:"add_addresses,omitempty"`
+	// Floating addresses to remove before that. From feature level 5.
+	RemoveAddresses []string `protobuf:"bytes,23,rep,name=remove_addresses,json=removeAddresses,proto3" json:"remove_addresses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *UpdateClusterRequest) Reset() {
@@ -1487,6 +1491,20 @@ func (x *UpdateClusterRequest) GetRetryBackup() bool {
 		return x.RetryBackup
 	}
 	return false
+}
+
+func (x *UpdateClusterRequest) GetAddAddresses() []*v1.FloatingAddress {
+	if x != nil {
+		return x.AddAddresses
+	}
+	return nil
+}
+
+func (x *UpdateClusterRequest) GetRemoveAddresses() []string {
+	if x != nil {
+		return x.RemoveAddresses
+	}
+	return nil
 }
 
 type UpdateClusterResponse struct {
@@ -9211,7 +9229,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9309,14 +9327,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\"O\n" +
 	"\x19RaiseFeatureLevelResponse\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
-	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xd9\x01\n" +
+	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xc9\x02\n" +
 	"\x14UpdateClusterRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
 	"\x04spec\x18\x03 \x01(\v2\x1a.skep.model.v1.ClusterSpecR\x04spec\x125\n" +
 	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12!\n" +
-	"\fretry_backup\x18\x15 \x01(\bR\vretryBackup\"I\n" +
+	"\fretry_backup\x18\x15 \x01(\bR\vretryBackup\x12C\n" +
+	"\radd_addresses\x18\x16 \x03(\v2\x1e.skep.model.v1.FloatingAddressR\faddAddresses\x12)\n" +
+	"\x10remove_addresses\x18\x17 \x03(\tR\x0fremoveAddresses\"I\n" +
 	"\x15UpdateClusterResponse\x120\n" +
 	"\acluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterR\acluster\">\n" +
 	"\x13GetJoinTokenRequest\x12'\n" +
@@ -10294,110 +10314,111 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*v1.ExternalCA)(nil),                   // 157: skep.model.v1.ExternalCA
 	(*v1.Cluster)(nil),                      // 158: skep.model.v1.Cluster
 	(*v1.ClusterSpec)(nil),                  // 159: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                            // 160: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 161: skep.model.v1.Node
-	(v1.Membership)(0),                      // 162: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 163: skep.model.v1.TaskState
-	(*VolumeView)(nil),                      // 164: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 165: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 166: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 167: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 168: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 169: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 170: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 171: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 172: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 173: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 174: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 175: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 176: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 177: skep.model.v1.File
-	(*FileUser)(nil),                        // 178: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 179: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 180: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 181: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 182: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 183: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 184: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 185: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                        // 186: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),          // 187: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 188: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 189: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),             // 190: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 191: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 192: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 193: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 194: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),             // 195: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 196: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 197: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 198: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 199: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 200: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 201: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),                 // 202: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 203: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 204: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 205: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 206: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 207: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 208: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 209: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 210: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 211: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 212: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 213: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 214: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 215: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 216: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 217: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 218: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 219: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 220: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 221: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 222: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 223: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 224: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 225: skep.control.v1.RemoveLoginRuleRequest
-	(*BalanceServicesResponse)(nil),         // 226: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 227: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 228: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),            // 229: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 230: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 231: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 232: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 233: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),            // 234: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 235: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 236: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 237: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 238: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 239: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 240: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),                // 241: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 242: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 243: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 244: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 245: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 246: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 247: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 248: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 249: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 250: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 251: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 252: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 253: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 254: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 255: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 256: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 257: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 258: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 259: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 260: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 261: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 262: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 263: skep.control.v1.RemoveLoginRuleResponse
+	(*v1.FloatingAddress)(nil),              // 160: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 161: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 162: skep.model.v1.Node
+	(v1.Membership)(0),                      // 163: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 164: skep.model.v1.TaskState
+	(*VolumeView)(nil),                      // 165: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 166: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 167: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 168: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 169: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 170: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 171: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 172: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 173: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 174: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 175: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 176: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 177: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 178: skep.model.v1.File
+	(*FileUser)(nil),                        // 179: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 180: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 181: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 182: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 183: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 184: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 185: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 186: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                        // 187: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),          // 188: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 189: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 190: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),             // 191: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 192: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 193: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 194: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 195: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),             // 196: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 197: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 198: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 199: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 200: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 201: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 202: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),                 // 203: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 204: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 205: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 206: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 207: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 208: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 209: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 210: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 211: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 212: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 213: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 214: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 215: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 216: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 217: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 218: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 219: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 220: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 221: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 222: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 223: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 224: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 225: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 226: skep.control.v1.RemoveLoginRuleRequest
+	(*BalanceServicesResponse)(nil),         // 227: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 228: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 229: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),            // 230: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 231: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 232: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 233: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 234: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),            // 235: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 236: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 237: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 238: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 239: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 240: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 241: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),                // 242: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 243: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 244: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 245: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 246: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 247: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 248: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 249: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 250: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 251: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 252: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 253: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 254: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 255: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 256: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 257: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 258: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 259: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 260: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 261: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 262: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 263: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 264: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10422,321 +10443,322 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
 	159, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
 	157, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	158, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	160, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	160, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	161, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
-	27,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
-	1,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
-	30,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	160, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	162, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	163, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
-	26,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
-	30,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	164, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
-	26,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	165, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	147, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	160, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	166, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	148, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	26,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	166, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
-	44,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	58,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
-	44,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	167, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	168, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	169, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	170, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	50,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	171, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	169, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	169, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	53,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	172, // 57: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	173, // 58: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	30,  // 59: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 60: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	52,  // 61: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	52,  // 62: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	168, // 63: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	169, // 64: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	170, // 65: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	50,  // 66: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	174, // 67: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 68: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 69: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	175, // 70: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	175, // 71: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	176, // 72: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 73: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 74: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	177, // 75: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	178, // 76: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	177, // 77: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	178, // 78: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	176, // 79: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	176, // 80: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 81: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 82: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	177, // 83: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	178, // 84: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	177, // 85: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	178, // 86: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	176, // 87: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	170, // 88: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	179, // 89: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	180, // 90: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	169, // 91: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 92: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 93: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	92,  // 94: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	52,  // 95: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	92,  // 96: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	98,  // 97: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	100, // 98: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	149, // 99: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	181, // 100: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	182, // 101: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	101, // 102: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	183, // 103: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	184, // 104: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	101, // 105: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 106: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	181, // 107: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	181, // 108: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	101, // 109: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 110: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 111: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	182, // 112: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	160, // 113: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	150, // 114: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	185, // 115: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 116: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	185, // 117: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	185, // 118: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	0,   // 119: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	138, // 120: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	140, // 121: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	141, // 122: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	143, // 123: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	62,  // 124: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	144, // 125: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	49,  // 126: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	58,  // 127: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	60,  // 128: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	186, // 129: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	176, // 130: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	146, // 131: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 132: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 133: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 134: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 135: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 136: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 137: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	34,  // 138: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	36,  // 139: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	38,  // 140: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	40,  // 141: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	45,  // 142: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	47,  // 143: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	49,  // 144: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	54,  // 145: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	56,  // 146: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	58,  // 147: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	42,  // 148: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	142, // 149: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	60,  // 150: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	187, // 151: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	188, // 152: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	62,  // 153: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	64,  // 154: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	66,  // 155: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	68,  // 156: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	70,  // 157: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	72,  // 158: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	74,  // 159: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	76,  // 160: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	189, // 161: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	78,  // 162: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	190, // 163: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	32,  // 164: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	191, // 165: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	192, // 166: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	193, // 167: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	194, // 168: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	80,  // 169: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	82,  // 170: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	84,  // 171: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	86,  // 172: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	195, // 173: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	88,  // 174: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	90,  // 175: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	196, // 176: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	197, // 177: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	198, // 178: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	199, // 179: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	200, // 180: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	93,  // 181: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	201, // 182: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	202, // 183: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	203, // 184: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	204, // 185: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	205, // 186: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	206, // 187: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	207, // 188: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	95,  // 189: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	208, // 190: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	103, // 191: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	105, // 192: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	107, // 193: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	109, // 194: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	111, // 195: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	113, // 196: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	115, // 197: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	117, // 198: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	119, // 199: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	121, // 200: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	123, // 201: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	125, // 202: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	127, // 203: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	129, // 204: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	97,  // 205: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	131, // 206: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	133, // 207: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	135, // 208: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	137, // 209: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 210: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 211: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 212: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 213: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 214: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	209, // 215: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	210, // 216: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	211, // 217: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	212, // 218: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	213, // 219: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	214, // 220: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	215, // 221: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	216, // 222: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	217, // 223: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	218, // 224: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	219, // 225: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	220, // 226: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	221, // 227: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	222, // 228: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	223, // 229: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	224, // 230: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	225, // 231: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 232: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 233: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 234: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 235: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 236: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 237: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	35,  // 238: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	37,  // 239: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	39,  // 240: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	41,  // 241: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	46,  // 242: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	48,  // 243: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	51,  // 244: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	55,  // 245: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	57,  // 246: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	59,  // 247: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	43,  // 248: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	145, // 249: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	61,  // 250: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	226, // 251: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	227, // 252: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	63,  // 253: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	65,  // 254: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	67,  // 255: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	69,  // 256: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	71,  // 257: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	73,  // 258: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	75,  // 259: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	77,  // 260: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	228, // 261: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	79,  // 262: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	229, // 263: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	33,  // 264: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	230, // 265: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	231, // 266: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	232, // 267: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	233, // 268: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	81,  // 269: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	83,  // 270: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	85,  // 271: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	87,  // 272: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	234, // 273: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	89,  // 274: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	91,  // 275: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	235, // 276: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	236, // 277: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	237, // 278: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	238, // 279: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	239, // 280: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	94,  // 281: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	240, // 282: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	241, // 283: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	242, // 284: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	243, // 285: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	244, // 286: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	245, // 287: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	246, // 288: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	96,  // 289: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	247, // 290: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	104, // 291: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	106, // 292: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	108, // 293: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	110, // 294: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	112, // 295: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	114, // 296: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	116, // 297: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	118, // 298: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	120, // 299: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	122, // 300: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	124, // 301: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	126, // 302: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	128, // 303: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	130, // 304: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	99,  // 305: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	132, // 306: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	134, // 307: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 308: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	139, // 309: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 310: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 311: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 312: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 313: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 314: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	248, // 315: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	249, // 316: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	250, // 317: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	251, // 318: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	252, // 319: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	253, // 320: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	254, // 321: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	102, // 322: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	255, // 323: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	256, // 324: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	257, // 325: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	258, // 326: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	259, // 327: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	260, // 328: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	261, // 329: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	262, // 330: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	263, // 331: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	232, // [232:332] is the sub-list for method output_type
-	132, // [132:232] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	160, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	158, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	161, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	161, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	162, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
+	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
+	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
+	161, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	163, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	164, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
+	30,  // 35: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 36: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
+	165, // 37: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	26,  // 38: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
+	166, // 39: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	147, // 40: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	161, // 41: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	167, // 42: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	148, // 43: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	26,  // 44: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
+	167, // 45: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	44,  // 46: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
+	58,  // 47: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	44,  // 48: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
+	168, // 49: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	169, // 50: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	170, // 51: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	171, // 52: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	50,  // 53: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	172, // 54: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	170, // 55: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	170, // 56: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	53,  // 57: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	173, // 58: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	174, // 59: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	30,  // 60: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 61: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	52,  // 62: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	52,  // 63: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	169, // 64: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	170, // 65: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	171, // 66: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	50,  // 67: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	175, // 68: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 69: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 70: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	176, // 71: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	176, // 72: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	177, // 73: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 74: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 75: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	178, // 76: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	179, // 77: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	178, // 78: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	179, // 79: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	177, // 80: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	177, // 81: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 82: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 83: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	178, // 84: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	179, // 85: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	178, // 86: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	179, // 87: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	177, // 88: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	171, // 89: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	180, // 90: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	181, // 91: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	170, // 92: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 93: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 94: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	92,  // 95: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	52,  // 96: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	92,  // 97: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	98,  // 98: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	100, // 99: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	149, // 100: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	182, // 101: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	183, // 102: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	101, // 103: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	184, // 104: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	185, // 105: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	101, // 106: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 107: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	182, // 108: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	182, // 109: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	101, // 110: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 111: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 112: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	183, // 113: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	161, // 114: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	150, // 115: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	186, // 116: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 117: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	186, // 118: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	186, // 119: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	0,   // 120: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	138, // 121: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	140, // 122: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	141, // 123: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	143, // 124: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	62,  // 125: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	144, // 126: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	49,  // 127: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	58,  // 128: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	60,  // 129: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	187, // 130: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	177, // 131: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	146, // 132: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 133: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 134: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 135: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 136: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 137: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 138: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	34,  // 139: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	36,  // 140: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	38,  // 141: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	40,  // 142: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	45,  // 143: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	47,  // 144: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	49,  // 145: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	54,  // 146: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	56,  // 147: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	58,  // 148: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	42,  // 149: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	142, // 150: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	60,  // 151: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	188, // 152: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	189, // 153: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	62,  // 154: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	64,  // 155: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	66,  // 156: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	68,  // 157: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	70,  // 158: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	72,  // 159: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	74,  // 160: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	76,  // 161: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	190, // 162: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	78,  // 163: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	191, // 164: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	32,  // 165: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	192, // 166: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	193, // 167: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	194, // 168: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	195, // 169: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	80,  // 170: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	82,  // 171: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	84,  // 172: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	86,  // 173: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	196, // 174: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	88,  // 175: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	90,  // 176: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	197, // 177: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	198, // 178: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	199, // 179: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	200, // 180: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	201, // 181: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	93,  // 182: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	202, // 183: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	203, // 184: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	204, // 185: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	205, // 186: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	206, // 187: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	207, // 188: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	208, // 189: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	95,  // 190: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	209, // 191: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	103, // 192: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	105, // 193: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	107, // 194: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	109, // 195: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	111, // 196: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	113, // 197: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	115, // 198: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	117, // 199: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	119, // 200: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	121, // 201: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	123, // 202: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	125, // 203: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	127, // 204: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	129, // 205: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	97,  // 206: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	131, // 207: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	133, // 208: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	135, // 209: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	137, // 210: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 211: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 212: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 213: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 214: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 215: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	210, // 216: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	211, // 217: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	212, // 218: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	213, // 219: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	214, // 220: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	215, // 221: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	216, // 222: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	217, // 223: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	218, // 224: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	219, // 225: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	220, // 226: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	221, // 227: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	222, // 228: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	223, // 229: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	224, // 230: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	225, // 231: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	226, // 232: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 233: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 234: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 235: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 236: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 237: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 238: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	35,  // 239: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	37,  // 240: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	39,  // 241: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	41,  // 242: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	46,  // 243: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	48,  // 244: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	51,  // 245: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	55,  // 246: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	57,  // 247: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	59,  // 248: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	43,  // 249: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	145, // 250: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	61,  // 251: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	227, // 252: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	228, // 253: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	63,  // 254: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	65,  // 255: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	67,  // 256: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	69,  // 257: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	71,  // 258: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	73,  // 259: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	75,  // 260: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	77,  // 261: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	229, // 262: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	79,  // 263: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	230, // 264: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	33,  // 265: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	231, // 266: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	232, // 267: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	233, // 268: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	234, // 269: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	81,  // 270: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	83,  // 271: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	85,  // 272: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	87,  // 273: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	235, // 274: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	89,  // 275: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	91,  // 276: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	236, // 277: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	237, // 278: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	238, // 279: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	239, // 280: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	240, // 281: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	94,  // 282: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	241, // 283: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	242, // 284: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	243, // 285: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	244, // 286: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	245, // 287: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	246, // 288: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	247, // 289: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	96,  // 290: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	248, // 291: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	104, // 292: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	106, // 293: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	108, // 294: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	110, // 295: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	112, // 296: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	114, // 297: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	116, // 298: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	118, // 299: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	120, // 300: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	122, // 301: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	124, // 302: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	126, // 303: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	128, // 304: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	130, // 305: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	99,  // 306: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	132, // 307: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	134, // 308: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 309: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	139, // 310: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 311: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 312: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 313: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 314: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 315: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	249, // 316: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	250, // 317: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	251, // 318: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	252, // 319: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	253, // 320: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	254, // 321: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	255, // 322: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	102, // 323: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	256, // 324: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	257, // 325: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	258, // 326: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	259, // 327: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	260, // 328: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	261, // 329: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	262, // 330: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	263, // 331: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	264, // 332: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	233, // [233:333] is the sub-list for method output_type
+	133, // [133:233] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }

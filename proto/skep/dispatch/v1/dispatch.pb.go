@@ -67,6 +67,8 @@ const (
 	StreamKind_STREAM_KIND_LIST_CERTIFICATES StreamKind = 17
 	// MeasureDiskRequest, answered by one MeasureDiskResponse.
 	StreamKind_STREAM_KIND_MEASURE_DISK StreamKind = 18
+	// ProbeAddressRequest, answered by one ProbeAddressResponse.
+	StreamKind_STREAM_KIND_PROBE_ADDRESS StreamKind = 19
 )
 
 // Enum value maps for StreamKind.
@@ -91,6 +93,7 @@ var (
 		16: "STREAM_KIND_READ_REPORT",
 		17: "STREAM_KIND_LIST_CERTIFICATES",
 		18: "STREAM_KIND_MEASURE_DISK",
+		19: "STREAM_KIND_PROBE_ADDRESS",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -112,6 +115,7 @@ var (
 		"STREAM_KIND_READ_REPORT":       16,
 		"STREAM_KIND_LIST_CERTIFICATES": 17,
 		"STREAM_KIND_MEASURE_DISK":      18,
+		"STREAM_KIND_PROBE_ADDRESS":     19,
 	}
 )
 
@@ -1601,9 +1605,11 @@ type DataPath struct {
 	// As in skep.model.v1.Cluster.
 	ChecksAddresses bool `protobuf:"varint,5,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
 	// Time in nanoseconds after which the node resets open connections to a silent node. 0: never.
-	ResetAfter    int64 `protobuf:"varint,6,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ResetAfter int64 `protobuf:"varint,6,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
+	// The floating addresses of the swarm. A node with feature level 5 receives them also if it has no other network object.
+	FloatingAddresses []*FloatingAddress `protobuf:"bytes,7,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *DataPath) Reset() {
@@ -1676,6 +1682,13 @@ func (x *DataPath) GetResetAfter() int64 {
 		return x.ResetAfter
 	}
 	return 0
+}
+
+func (x *DataPath) GetFloatingAddresses() []*FloatingAddress {
+	if x != nil {
+		return x.FloatingAddresses
+	}
+	return nil
 }
 
 // NetworkPeer is another node that runs one of the tasks. A node that runs a task with a
@@ -2883,7 +2896,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -2999,7 +3012,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
 	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
-	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xd7\x01\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xa9\x02\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
@@ -3009,7 +3022,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12)\n" +
 	"\x10checks_addresses\x18\x05 \x01(\bR\x0fchecksAddresses\x12\x1f\n" +
 	"\vreset_after\x18\x06 \x01(\x03R\n" +
-	"resetAfter\"\xb5\x01\n" +
+	"resetAfter\x12P\n" +
+	"\x12floating_addresses\x18\a \x03(\v2!.skep.dispatch.v1.FloatingAddressR\x11floatingAddresses\"\xb5\x01\n" +
 	"\vNetworkPeer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
@@ -3118,7 +3132,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xab\x04\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xca\x04\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3140,7 +3154,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x16STREAM_KIND_LOAD_IMAGE\x10\x0f\x12\x1b\n" +
 	"\x17STREAM_KIND_READ_REPORT\x10\x10\x12!\n" +
 	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11\x12\x1c\n" +
-	"\x18STREAM_KIND_MEASURE_DISK\x10\x12*\x8b\x02\n" +
+	"\x18STREAM_KIND_MEASURE_DISK\x10\x12\x12\x1d\n" +
+	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3226,14 +3241,15 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*NetworkTeam)(nil),          // 44: skep.dispatch.v1.NetworkTeam
 	(*NetworkHost)(nil),          // 45: skep.dispatch.v1.NetworkHost
 	(v1.DataPathEncryption)(0),   // 46: skep.model.v1.DataPathEncryption
-	(*v1.Attachment)(nil),        // 47: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 48: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 49: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 50: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 51: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 52: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 53: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 54: skep.model.v1.RegistryAuth
+	(*FloatingAddress)(nil),      // 47: skep.dispatch.v1.FloatingAddress
+	(*v1.Attachment)(nil),        // 48: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 49: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 50: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 51: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 52: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 53: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 54: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 55: skep.model.v1.RegistryAuth
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3273,42 +3289,43 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	44, // 34: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
 	45, // 35: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
 	46, // 36: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	47, // 37: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	48, // 38: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	47, // 39: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	49, // 40: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	48, // 41: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 42: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	50, // 43: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	51, // 44: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	52, // 45: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	32, // 46: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	53, // 47: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	54, // 48: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	37, // 49: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 50: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 51: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 52: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 53: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 54: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 55: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	37, // 56: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 57: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 58: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	40, // 59: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 60: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 61: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 62: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 63: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 64: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 65: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 66: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 67: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	64, // [64:68] is the sub-list for method output_type
-	60, // [60:64] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	47, // 37: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
+	48, // 38: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	49, // 39: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	48, // 40: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	50, // 41: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	49, // 42: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 43: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	51, // 44: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	52, // 45: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	53, // 46: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	32, // 47: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	54, // 48: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	55, // 49: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	37, // 50: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 51: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 52: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	34, // 53: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	33, // 54: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 55: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 56: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	37, // 57: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 58: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 59: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	40, // 60: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 61: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 62: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 63: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 64: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 65: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 66: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 67: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 68: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	65, // [65:69] is the sub-list for method output_type
+	61, // [61:65] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3317,6 +3334,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 		return
 	}
 	file_skep_dispatch_v1_exclusive_proto_init()
+	file_skep_dispatch_v1_floating_proto_init()
 	file_skep_dispatch_v1_team_proto_init()
 	file_skep_dispatch_v1_volume_proto_init()
 	file_skep_dispatch_v1_witness_proto_init()

@@ -1820,9 +1820,11 @@ type Cluster struct {
 	// have feature level 4, and it is never cleared.
 	ChecksAddresses bool `protobuf:"varint,39,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
 	// Absent: no service has had an identity yet. From feature level 4.
-	ServiceCa     *ServiceCA `protobuf:"bytes,41,opt,name=service_ca,json=serviceCa,proto3" json:"service_ca,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ServiceCa *ServiceCA `protobuf:"bytes,41,opt,name=service_ca,json=serviceCa,proto3" json:"service_ca,omitempty"`
+	// At most 16, in ascending order. They are not in the spec, which clients replace as a whole. From feature level 5.
+	FloatingAddresses []*FloatingAddress `protobuf:"bytes,42,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -2047,6 +2049,13 @@ func (x *Cluster) GetChecksAddresses() bool {
 func (x *Cluster) GetServiceCa() *ServiceCA {
 	if x != nil {
 		return x.ServiceCa
+	}
+	return nil
+}
+
+func (x *Cluster) GetFloatingAddresses() []*FloatingAddress {
+	if x != nil {
+		return x.FloatingAddresses
 	}
 	return nil
 }
@@ -4252,9 +4261,14 @@ type NodeDescription struct {
 	Selinux bool `protobuf:"varint,31,opt,name=selinux,proto3" json:"selinux,omitempty"`
 	// Ports in mode host that a process of the host has kept although a team publishes them, for example "8080" or "53/udp".
 	// The containers of teams do not reach them. At most 1000. Written from feature level 5.
-	KeptPorts     []string `protobuf:"bytes,32,rep,name=kept_ports,json=keptPorts,proto3" json:"kept_ports,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeptPorts []string `protobuf:"bytes,32,rep,name=kept_ports,json=keptPorts,proto3" json:"kept_ports,omitempty"`
+	// Subnets of the host's links on which it can announce a floating address, for example "192.0.2.0/24". At most 64.
+	// Written from feature level 5.
+	Subnets []string `protobuf:"bytes,33,rep,name=subnets,proto3" json:"subnets,omitempty"`
+	// The floating addresses that the node holds. At most 16. Written from feature level 5.
+	FloatingAddresses []string `protobuf:"bytes,34,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4472,6 +4486,20 @@ func (x *NodeDescription) GetSelinux() bool {
 func (x *NodeDescription) GetKeptPorts() []string {
 	if x != nil {
 		return x.KeptPorts
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetSubnets() []string {
+	if x != nil {
+		return x.Subnets
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetFloatingAddresses() []string {
+	if x != nil {
+		return x.FloatingAddresses
 	}
 	return nil
 }
@@ -8640,14 +8668,15 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\x03 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xec\t\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xbb\n" +
+	"\n" +
 	"\aCluster\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x18\n" +
@@ -8682,7 +8711,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"imageTrust\x12)\n" +
 	"\x10checks_addresses\x18' \x01(\bR\x0fchecksAddresses\x127\n" +
 	"\n" +
-	"service_ca\x18) \x01(\v2\x18.skep.model.v1.ServiceCAR\tserviceCaJ\x04\b\x11\x10\x1e\">\n" +
+	"service_ca\x18) \x01(\v2\x18.skep.model.v1.ServiceCAR\tserviceCa\x12M\n" +
+	"\x12floating_addresses\x18* \x03(\v2\x1e.skep.model.v1.FloatingAddressR\x11floatingAddressesJ\x04\b\x11\x10\x1e\">\n" +
 	"\x14UnlockKeyReservation\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\fR\x03job\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\"\x93\x03\n" +
@@ -8898,7 +8928,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc9\t\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -8928,7 +8958,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0edocker_sockets\x18\x1e \x03(\v2\x1b.skep.model.v1.DockerSocketR\rdockerSockets\x12\x18\n" +
 	"\aselinux\x18\x1f \x01(\bR\aselinux\x12\x1d\n" +
 	"\n" +
-	"kept_ports\x18  \x03(\tR\tkeptPorts\x1a?\n" +
+	"kept_ports\x18  \x03(\tR\tkeptPorts\x12\x18\n" +
+	"\asubnets\x18! \x03(\tR\asubnets\x12-\n" +
+	"\x12floating_addresses\x18\" \x03(\tR\x11floatingAddresses\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -9650,23 +9682,24 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*BackupStatus)(nil),         // 109: skep.model.v1.BackupStatus
 	(*ImageTrust)(nil),           // 110: skep.model.v1.ImageTrust
 	(*ServiceCA)(nil),            // 111: skep.model.v1.ServiceCA
-	(WitnessMode)(0),             // 112: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 113: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 114: skep.model.v1.ServiceCertSettings
-	(*FileRotation)(nil),         // 115: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 116: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 117: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 118: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 119: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 120: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 121: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 122: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 123: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 124: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 125: skep.model.v1.Device
-	(BindRecursion)(0),           // 126: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 127: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 128: skep.model.v1.SlotMemory
+	(*FloatingAddress)(nil),      // 112: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 113: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 114: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 115: skep.model.v1.ServiceCertSettings
+	(*FileRotation)(nil),         // 116: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 117: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 118: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 119: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 120: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 121: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 122: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 123: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 124: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 125: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 126: skep.model.v1.Device
+	(BindRecursion)(0),           // 127: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 128: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 129: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	30,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -9680,146 +9713,147 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
 	110, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
 	111, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	34,  // 11: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
-	3,   // 12: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
-	8,   // 13: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	34,  // 14: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	48,  // 15: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	93,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	39,  // 17: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 18: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	112, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	113, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
-	22,  // 21: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	114, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
-	4,   // 23: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 24: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	44,  // 25: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	46,  // 26: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	47,  // 27: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	42,  // 28: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	43,  // 29: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	41,  // 30: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
-	7,   // 31: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	45,  // 32: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	45,  // 33: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 34: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	42,  // 35: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 36: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	48,  // 37: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	30,  // 38: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	51,  // 39: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 40: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 41: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	52,  // 42: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	55,  // 43: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	58,  // 44: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	58,  // 45: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	50,  // 46: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	28,  // 47: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	94,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 49: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 50: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	54,  // 51: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	95,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	96,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	53,  // 54: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	25,  // 55: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	97,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 57: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 58: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	57,  // 59: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	56,  // 60: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	29,  // 61: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 62: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 63: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	30,  // 64: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 65: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	30,  // 66: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 67: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	62,  // 68: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	115, // 69: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	98,  // 70: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	30,  // 71: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	65,  // 72: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	99,  // 73: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	100, // 74: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	30,  // 75: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	70,  // 76: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	76,  // 77: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	69,  // 78: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	66,  // 79: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	116, // 80: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	117, // 81: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	101, // 82: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	118, // 83: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	68,  // 84: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	102, // 85: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	72,  // 86: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	73,  // 87: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	119, // 88: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	120, // 89: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	74,  // 90: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	74,  // 91: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	75,  // 92: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 93: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	71,  // 94: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	121, // 95: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 96: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 97: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 98: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 99: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 100: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 101: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	30,  // 102: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	78,  // 103: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	82,  // 104: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	54,  // 105: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	80,  // 106: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	81,  // 107: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	79,  // 108: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	71,  // 109: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	63,  // 110: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	63,  // 111: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	122, // 112: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	123, // 113: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	103, // 114: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	85,  // 115: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	104, // 116: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	84,  // 117: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	83,  // 118: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	124, // 119: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	125, // 120: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 121: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 122: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	105, // 123: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	106, // 124: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	126, // 125: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	24,  // 126: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	87,  // 127: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	66,  // 128: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	127, // 129: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	128, // 130: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 131: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	30,  // 132: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 133: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	58,  // 134: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	58,  // 135: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	90,  // 136: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	89,  // 137: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	107, // 138: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 139: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	30,  // 140: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 141: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	108, // 142: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	92,  // 143: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 144: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 145: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	146, // [146:146] is the sub-list for method output_type
-	146, // [146:146] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	112, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	34,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
+	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	34,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	48,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	93,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	39,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	113, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	114, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
+	115, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	44,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	46,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	47,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	42,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	43,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	41,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 32: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	45,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	45,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 35: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	42,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 37: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	48,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	30,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	51,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	52,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	55,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	58,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	58,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	50,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	94,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	54,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	95,  // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	96,  // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	53,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	25,  // 56: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	97,  // 57: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 58: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 59: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	57,  // 60: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	56,  // 61: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	29,  // 62: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 63: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 64: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	30,  // 65: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 66: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	30,  // 67: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 68: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	62,  // 69: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	116, // 70: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	98,  // 71: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	30,  // 72: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	65,  // 73: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	99,  // 74: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	100, // 75: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	30,  // 76: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	70,  // 77: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	76,  // 78: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	69,  // 79: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	66,  // 80: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	117, // 81: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	118, // 82: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	101, // 83: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	119, // 84: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	68,  // 85: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	102, // 86: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	72,  // 87: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	73,  // 88: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	120, // 89: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	121, // 90: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	74,  // 91: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	74,  // 92: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	75,  // 93: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 94: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	71,  // 95: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	122, // 96: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 97: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 98: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 99: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 100: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 101: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 102: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	30,  // 103: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	78,  // 104: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	82,  // 105: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	54,  // 106: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	80,  // 107: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	81,  // 108: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	79,  // 109: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	71,  // 110: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	63,  // 111: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	63,  // 112: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	123, // 113: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	124, // 114: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	103, // 115: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	85,  // 116: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	104, // 117: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	84,  // 118: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	83,  // 119: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	125, // 120: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	126, // 121: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 122: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 123: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	105, // 124: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	106, // 125: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	127, // 126: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	24,  // 127: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	87,  // 128: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	66,  // 129: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	128, // 130: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	129, // 131: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 132: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	30,  // 133: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 134: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	58,  // 135: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	58,  // 136: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	90,  // 137: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	89,  // 138: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	107, // 139: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 140: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	30,  // 141: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 142: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	108, // 143: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	92,  // 144: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 145: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 146: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	147, // [147:147] is the sub-list for method output_type
+	147, // [147:147] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9830,6 +9864,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_backup_proto_init()
 	file_skep_model_v1_balance_proto_init()
 	file_skep_model_v1_device_proto_init()
+	file_skep_model_v1_floating_proto_init()
 	file_skep_model_v1_health_proto_init()
 	file_skep_model_v1_image_trust_proto_init()
 	file_skep_model_v1_job_proto_init()
