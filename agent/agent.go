@@ -137,6 +137,7 @@ type Agent struct {
 	wireguardKeys [2][]byte
 	networkFault  string   // see SetNetworkFault
 	keptPorts     []string // see SetKeptPorts
+	subnets, held []string // see SetFloating
 	// promotionFault is the argument of SetPromotionFault.
 	promotionFault string
 

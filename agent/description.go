@@ -74,12 +74,21 @@ func (a *Agent) SetKeptPorts(ports []string) {
 	}
 }
 
+// SetFloating sends the managers the subnets in which the host can announce floating addresses, and those that it holds. It never blocks.
+func (a *Agent) SetFloating(subnets, held []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.subnets, a.held = subnets, held
+	wait.Notify(a.changed)
+}
+
 // addChanging adds the fields of the description that change while the agent runs.
 func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
+	d.Subnets, d.FloatingAddresses = a.subnets, a.held
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()
 	}

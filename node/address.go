@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/network/floating"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
@@ -309,7 +310,7 @@ func (hostAddresses) interfaces() (map[string][]netip.Addr, error) {
 		return nil, err
 	}
 	out := make(map[string][]netip.Addr)
-	var faults error
+	held, faults := floating.Held()
 	for _, i := range ifs {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 {
 			continue
@@ -321,7 +322,7 @@ func (hostAddresses) interfaces() (map[string][]netip.Addr, error) {
 		}
 		for _, a := range addrs {
 			p, err := netip.ParsePrefix(a.String())
-			if err == nil && !p.Addr().IsLinkLocalUnicast() {
+			if err == nil && !p.Addr().IsLinkLocalUnicast() && !slices.Contains(held, p.Addr()) {
 				out[i.Name] = append(out[i.Name], p.Addr().Unmap())
 			}
 		}

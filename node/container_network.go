@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/agent/network/dns"
 	"github.com/skep-project/skep/agent/network/router"
-	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 )
@@ -29,15 +28,17 @@ type containerNetwork struct {
 }
 
 // newContainerNetwork returns the network of this host's containers. key encrypts their packets to
-// other hosts, see wireguardKey. me and onKeptPorts are nil if the caller only removes or disconnects containers.
-func (n *Node) newContainerNetwork(me *keystore.Node, key sealed.Secret, onKeptPorts func([]string)) (*containerNetwork, error) {
+// other hosts, see wireguardKey. mem is nil if the caller only removes or disconnects containers.
+func (n *Node) newContainerNetwork(mem *member, key sealed.Secret) (*containerNetwork, error) {
 	c := &containerNetwork{tunnel: &tunnelProcess{log: n.cfg.Log}}
 	cfg := network.Config{
 		RunDir: n.cfg.RunDir, Key: key, Tunnel: c.tunnel, TunnelOnly: n.cfg.TunnelOnly,
-		OnNames: func(names dns.State) { c.server.setNames(names) }, OnKeptPorts: onKeptPorts, Log: n.cfg.Log,
+		OnNames: func(names dns.State) { c.server.setNames(names) }, Log: n.cfg.Log,
 		AwaitNames: func(ctx context.Context) { c.server.awaitNames(ctx) }, // the server logs its failures
 	}
-	if me != nil {
+	if mem != nil {
+		cfg.OnKeptPorts, cfg.OnFloating = func(ports []string) { mem.agent.SetKeptPorts(ports) }, mem.reportFloating
+		me := mem.me
 		at := endpoint{advertise: me.Settings.Advertise}
 		cfg.Address, cfg.PreferIPv6 = cmp.Or(dataAddress(n.addresses(), me.Settings), at.ipv4()), at.isIPv6() && me.Settings.DataPath == ""
 	}
@@ -101,7 +102,7 @@ func (n *Node) hostAddresses() ([]string, error) {
 
 // removeNetwork removes the router and the DNS server after the containers were removed.
 func (n *Node) removeNetwork(ctx context.Context) error {
-	c, err := n.newContainerNetwork(nil, sealed.Secret{}, nil)
+	c, err := n.newContainerNetwork(nil, sealed.Secret{})
 	if err == nil {
 		err = errors.Join(c.server.remove(ctx), c.Remove(ctx))
 	}

@@ -40,7 +40,7 @@ func (n *Node) awaitStop(ctx, asked context.Context) {
 }
 
 // stopWithHost stops the node's containers because the host shuts down. It informs the
-// managers first, so that they place no task here. A manager transfers leadership and
+// managers first, so that they place no task here, and hands over the floating addresses. A manager transfers leadership and
 // continues to serve until all containers have ended.
 func (n *Node) stopWithHost(ctx context.Context) {
 	_, mem, _ := n.get()
@@ -57,6 +57,7 @@ func (n *Node) stopWithHost(ctx context.Context) {
 
 	began := time.Now()
 	mem.agent.AnnounceHostStop()
+	mem.network.Floating().HandOver(ctx)
 	if m := mem.snapshot().manager; m != nil {
 		handOver, done := context.WithTimeout(ctx, handOverTime)
 		if err := m.HandOver(handOver); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent"
+	"github.com/skep-project/skep/agent/network"
 )
 
 func TestHostStopExtendsTimeout(t *testing.T) {
@@ -45,6 +46,10 @@ func TestHostShutdownStopsContainers(t *testing.T) {
 	happened, stop := context.WithCancel(t.Context())
 	stop()
 	never := t.Context()
+	containers, err := network.New(network.Config{RunDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, tt := range []struct {
 		name        string
 		asked, down context.Context
@@ -58,7 +63,7 @@ func TestHostShutdownStopsContainers(t *testing.T) {
 			var logged strings.Builder
 			n := &Node{
 				cfg:    Config{HostDown: tt.down.Done(), Log: slog.New(slog.NewTextHandler(&logged, nil))},
-				member: &member{agent: &agent.Agent{}},
+				member: &member{agent: &agent.Agent{}, network: &containerNetwork{Manager: containers}},
 			}
 			n.awaitStop(t.Context(), tt.asked)
 			if got := strings.Contains(logged.String(), "before the host shuts down"); got != tt.want {

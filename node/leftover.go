@@ -145,7 +145,7 @@ func (n *Node) anyRuntime(who ca.Identity) (runtime, error) {
 	if who.Node.IsZero() {
 		who = ca.Identity{Cluster: id.New(), Node: id.New()}
 	}
-	network, err := n.newContainerNetwork(nil, sealed.Secret{}, nil) // only detaches containers
+	network, err := n.newContainerNetwork(nil, sealed.Secret{}) // only detaches containers
 	if err != nil {
 		return nil, err
 	}

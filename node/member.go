@@ -93,7 +93,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	mem.me = n.ensureWireGuardKey(ctx, mem.me)
 	me = mem.me
 	key := n.wireguardKey(ctx, me)
-	if mem.network, err = n.newContainerNetwork(me, key, func(ports []string) { mem.agent.SetKeptPorts(ports) }); err != nil {
+	if mem.network, err = n.newContainerNetwork(mem, key); err != nil {
 		return nil, err
 	}
 	if mem.output, err = n.newContainerOutput(); err != nil {
@@ -185,8 +185,6 @@ const (
 
 // announceStop announces to the managers why the agent stops, then stops it.
 func (mem *member) announceStop(ctx context.Context, stop context.CancelFunc) {
-	ctx, end := context.WithTimeout(ctx, announceTimeout)
-	defer end()
 	mem.mu.Lock()
 	say := mem.farewell
 	mem.mu.Unlock()
@@ -195,6 +193,11 @@ func (mem *member) announceStop(ctx context.Context, stop context.CancelFunc) {
 		say = modelv1.Farewell_FAREWELL_HOST_DOWN
 	default:
 	}
+	if say != modelv1.Farewell_FAREWELL_RESTARTING {
+		mem.network.Floating().HandOver(ctx)
+	}
+	ctx, end := context.WithTimeout(ctx, announceTimeout)
+	defer end()
 	err := mem.agent.AnnounceStop(ctx, say)
 	// On a manager, the agent's own session may have ended with the manager. It then
 	// retries with another manager.
@@ -374,6 +377,9 @@ func (mem *member) onRevoked(refusal error) {
 	}
 	mem.revoked = refusal.Error()
 	mem.removed = mem.removed || rpc.RefusalOf(refusal).GetMustRejoin() != nil
+	if mem.removed {
+		mem.network.Floating().Retire()
+	}
 	mem.notifyLocked()
 }
 

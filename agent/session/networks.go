@@ -49,6 +49,7 @@ func mergedNetworks(old, put, drop *dispatchv1.NetworkState) *dispatchv1.Network
 		ChangedAt: put.GetChangedAt(),
 	}
 	objects := len(next.GetPeers()) + len(next.GetNetworks()) + len(next.GetTasks()) + len(next.GetServices()) + len(next.GetTeams()) + len(next.GetHosts())
+	objects += len(next.GetDataPath().GetFloatingAddresses())
 	if objects == 0 && put.GetDataPath() == nil { // the first part of a large change can have only the data path
 		return &dispatchv1.NetworkState{} // the data path ends with the last object
 	}

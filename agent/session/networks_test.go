@@ -130,3 +130,11 @@ func TestEachStreamMergesItsOwnNetworks(t *testing.T) {
 		}
 	})
 }
+
+func TestFloatingAddressesStayAfterTheLastObject(t *testing.T) {
+	path := &dispatchv1.DataPath{FloatingAddresses: []*dispatchv1.FloatingAddress{{Address: "192.0.2.10"}}}
+	old := &dispatchv1.NetworkState{DataPath: path, Networks: []*dispatchv1.Network{{Id: []byte{1}}}}
+	if got, want := mergedNetworks(old, nil, old), (&dispatchv1.NetworkState{DataPath: path}); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -83,7 +83,7 @@ func (w *Worker) queueNetworks(ctx context.Context) *batch {
 	return w.journal.queue(r)
 }
 
-// hasNetworks reports whether a node with the state has a network or forwards published ports.
+// hasNetworks reports whether a node with the state has a network, a published port or a floating address.
 func hasNetworks(s *dispatchv1.NetworkState) bool {
-	return len(s.GetNetworks())+len(s.GetServices()) > 0
+	return len(s.GetNetworks())+len(s.GetServices())+len(s.GetDataPath().GetFloatingAddresses()) > 0
 }

@@ -33,6 +33,8 @@ type Swarm struct {
 	PortsOnly map[uint32]bool
 	Keys      map[uint32]sealed.Secret
 	NextKeys  map[uint32]sealed.Secret
+	// Floating contains the floating addresses with their candidates.
+	Floating map[string][]uint32
 	// Every other node receives Teams and AllHosts.
 	Teams    []*dispatchv1.NetworkTeam
 	AllHosts []*dispatchv1.NetworkHost
@@ -70,6 +72,9 @@ func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 	out := &dispatchv1.NetworkState{
 		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU, ChecksAddresses: s.ChecksAddresses, ResetAfter: int64(s.ResetAfter)},
 		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services, Teams: s.Teams, Hosts: s.AllHosts,
+	}
+	for address, candidates := range s.Floating {
+		out.DataPath.FloatingAddresses = append(out.DataPath.FloatingAddresses, &dispatchv1.FloatingAddress{Address: address, Rank: uint32(slices.Index(candidates, node) + 1)})
 	}
 	if s.PortsOnly[node] {
 		out.Networks, out.Tasks, out.Services, out.Teams, out.Hosts = nil, nil, nil, nil, nil

@@ -64,13 +64,14 @@ func planIPv6(s *state.State, o Objects, u Underlay, h IPv6Host) Objects {
 		v6.Host.Rules = hostIPv6Rules
 		v6.Host.copyToIPv6(o.Host, nil)
 		v6.Host.addRouterOnly(h.RouterOnly)
+		v6.Host.addFloating(s, netip.Addr.Is6)
 	}
 	return v6
 }
 
-// needsIPv6 reports whether this node has a published port or a network with IPv6.
+// needsIPv6 reports whether this node has a published port, a floating address or a network with IPv6.
 func needsIPv6(s *state.State) bool {
-	return s.HasPorts() || len(s.IPv6Subnets()) > 0
+	return s.HasPorts() || len(s.Floating) > 0 || len(s.IPv6Subnets()) > 0
 }
 
 // carriesIPv6 reports whether the links of containers are large enough for IPv6.

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/network/floating"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
@@ -20,7 +21,7 @@ import (
 // lowest ones. The containers of teams on other nodes reach the rest.
 const maxHostAddresses = 64
 
-// HostAddresses returns the IP addresses at which other machines can reach this host, in ascending order.
+// HostAddresses returns the IP addresses at which other machines can reach this host, in ascending order. It omits floating ones.
 func HostAddresses() (texts []string, err error) {
 	all, err := netns.List(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -28,7 +29,7 @@ func HostAddresses() (texts []string, err error) {
 	}
 	var found []netip.Addr
 	for _, one := range all {
-		if a := addrOf(one.IP); a.IsGlobalUnicast() && !containerip.IPv6Prefix.Contains(a) {
+		if a := addrOf(one.IP); a.IsGlobalUnicast() && !containerip.IPv6Prefix.Contains(a) && !floating.IsFloating(one) {
 			found = append(found, a)
 		}
 	}

@@ -56,6 +56,9 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	for _, n := range in.GetNetworks() {
 		errs = append(errs, wrap("network", n.GetName(), s.addNetwork(n)))
 	}
+	for _, a := range path.GetFloatingAddresses() {
+		errs = append(errs, wrap("floating address", a.GetAddress(), s.addFloating(a)))
+	}
 	errs = append(errs, s.addTeams(in), s.addObjects(in, earlier))
 	err := errors.Join(errs...)
 	if err == nil && len(s.Tasks) == len(in.GetTasks()) && len(s.Services) == len(in.GetServices()) {
@@ -66,7 +69,8 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 
 // needsRouter reports whether a node needs a router for a state.
 func needsRouter(in *dispatchv1.NetworkState) bool {
-	return len(in.GetNetworks()) > 0 || slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts()) > 0 })
+	return len(in.GetNetworks())+len(in.GetDataPath().GetFloatingAddresses()) > 0 ||
+		slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts()) > 0 })
 }
 
 // addObjects adds the tasks and services. It copies those of the earlier state that were made from the same message.
@@ -191,6 +195,21 @@ func (s *State) addPeer(in *dispatchv1.NetworkPeer, preferIPv6 bool) error {
 			s.NextKeys[n] = key
 		}
 	}
+	return nil
+}
+
+func (s *State) addFloating(in *dispatchv1.FloatingAddress) error {
+	a, err := netip.ParseAddr(in.GetAddress())
+	if err != nil {
+		return err
+	}
+	if !a.IsGlobalUnicast() || a.Zone() != "" {
+		return errors.New("want a global unicast address")
+	}
+	if s.Floating == nil {
+		s.Floating = map[netip.Addr]int{}
+	}
+	s.Floating[a.Unmap()] = int(in.GetRank())
 	return nil
 }
 

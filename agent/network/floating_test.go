@@ -1,0 +1,100 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/skep-project/skep/agent/network/floating"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/state"
+)
+
+// expectOnlyPublished waits until port 8080 answers at an address, and port 2377 is refused.
+func expectOnlyPublished(t *testing.T, from *netns.Namespace, address string) {
+	t.Helper()
+	networktest.Eventually(t, func() error {
+		if _, err := get(from, net.JoinHostPort(address, "2377")); !errors.Is(err, syscall.ECONNREFUSED) {
+			return fmt.Errorf("port 2377 of %s: %w; want a refusal", address, err)
+		}
+		_, err := get(from, net.JoinHostPort(address, "8080"))
+		return err
+	})
+}
+
+func TestEveryNodeServesOnlyThePublishedPortsAtAFloatingAddress(t *testing.T) {
+	p := newPublication(t)
+	must(t, p.h1.kernel.Do(func() error {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", ":2377")
+		if err == nil {
+			t.Cleanup(func() { l.Close() })
+		}
+		return err
+	}))
+	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": {1}}
+	p.set()
+	for address, other := range map[string]string{"10.99.0.100": "10.99.0.12", "fd99::100": "fd99::12"} {
+		for _, from := range []*netns.Namespace{p.w.Outside, p.h1.kernel, p.h2.kernel} {
+			expectOnlyPublished(t, from, address)
+		}
+		must(t, p.w.Outside.RouteAdd(&netlink.Route{Dst: netns.IPNet(singleIP(netip.MustParseAddr(address))), Gw: net.ParseIP(other)}))
+		expectOnlyPublished(t, p.w.Outside, address)
+	}
+	expectOnlyPublished(t, p.c2.kernel, "10.99.0.100")
+}
+
+func TestAFloatingAddressNeedsNoServiceAndLeavesNothingBehind(t *testing.T) {
+	w := newWire(t)
+	h, s := w.host(1), networktest.NewSwarm("10.99.0.11")
+	s.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": {1}}
+	expectAddresses := func(want int) {
+		networktest.Eventually(t, func() error {
+			all, err := h.kernel.AddrList(nil, netlink.FAMILY_ALL)
+			if all = slices.DeleteFunc(all, func(a netlink.Addr) bool { return !floating.IsFloating(a) }); len(all) != want {
+				return fmt.Errorf("the host has %v, want %d floating addresses", all, want)
+			}
+			return err
+		})
+	}
+	h.set(s, 1)
+	expectAddresses(2)
+	s.Floating = nil
+	h.set(s, 2)
+	expectAddresses(0)
+	networktest.Eventually(t, h.isUntouched)
+}
+
+func TestANodeIsIsolatedIfItsOwnDataPathIsTheLikelyFault(t *testing.T) {
+	s := networktest.NewSwarm("10.99.0.11", "10.99.0.12", "10.99.0.13")
+	s.Floating = map[string][]uint32{"10.99.0.100": {1, 2}}
+	web := s.Network("web", "10.0.1.0/24")
+	api := s.Service("api", web, "")
+	networktest.Publish(api, networktest.TCP, 8080, 80)
+	s.Task(2, api, web, "10.0.1.12")
+	for name, c := range map[string]struct {
+		node   uint32
+		peers  int
+		silent outages
+		want   bool
+	}{
+		"both peers are lost":            {2, 2, outages{1: {Lost: true}, 3: {Lost: true}}, true},
+		"one is only silent":             {2, 2, outages{1: {Lost: true}, 3: {}}, false},
+		"one answers":                    {2, 2, outages{1: {Lost: true}}, false},
+		"the only peer is lost":          {2, 1, outages{1: {Lost: true}}, false},
+		"the only peer has all tasks":    {1, 1, outages{2: {Lost: true}}, true},
+		"no other node has a known task": {1, 0, nil, false},
+	} {
+		parsed, err := state.Parse(s.StateOf(c.node), nil, false)
+		must(t, err)
+		if got := isIsolated(parsed, c.peers, c.silent); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}
