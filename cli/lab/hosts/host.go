@@ -61,6 +61,9 @@ func (h *Host) Name() string { return h.name }
 // Address returns the host's address on the bridge.
 func (h *Host) Address() netip.Addr { return h.address }
 
+// HardwareAddress returns the MAC address of the host's link, which is the same at every boot.
+func (h *Host) HardwareAddress() string { return h.lab.net.hardwareAddr(h.number).String() }
+
 // Dir returns the host's directory on the machine. Its subdirectory state is the host's
 // /var/lib/skep.
 func (h *Host) Dir() string { return h.dir }

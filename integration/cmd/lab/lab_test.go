@@ -92,7 +92,7 @@ func TestLabCommands(t *testing.T) {
 	c.expect(0, "dev02 receives no packets from dev01", "ctl", "ls")
 	c.expect(0, "dev02 is off", "ctl", "kill", "dev02")
 	c.expect(0, "its daemon runs", "ctl", "start", "dev02")
-	c.expect(0, "drop", "ctl", "sh", "dev02", "nft", "list", "table", "ip", "skep_lab")
+	c.expect(0, "drop", "ctl", "sh", "dev02", "nft", "list", "table", "netdev", "skep_lab")
 	c.expect(0, "is paused", "ctl", "pause", "dev02")
 	c.expect(1, "ctl lab resume dev02", "heal")
 	c.expect(0, "continues", "ctl", "resume", "dev02")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 )
 
 // Install gives a host the programs of Debian packages until it is off, without starting them. This machine and the other hosts
@@ -31,8 +32,13 @@ func (h *Host) Install(ctx context.Context, packages ...string) error {
 	return nil
 }
 
+// storing lets hosts that install at the same time share one download.
+var storing sync.Mutex
+
 // storedPackages returns the directory with the files of the packages, in the cache directory of the user.
 func storedPackages(ctx context.Context, packages []string) (string, error) {
+	storing.Lock()
+	defer storing.Unlock()
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err

@@ -232,6 +232,25 @@ func TestPartitionLossAndHeal(t *testing.T) {
 	}
 }
 
+func TestAPartitionDropsARPAndIPv6(t *testing.T) {
+	l, h := open(t, "dev01", "dev02")
+	for _, host := range h {
+		if err := host.AddIPv6(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	probes := []string{"busybox arping -f -w 2 -I eth0 " + h[1].Address().String(), "busybox ping -c 1 -W 3 " + h[1].IPv6Address().String()}
+	for _, probe := range probes {
+		want(t, h[0], probe+" && echo answered", "answered")
+	}
+	if err := l.Partition(t.Context(), h[0], h[1], lab.Both); err != nil {
+		t.Fatal(err)
+	}
+	for _, probe := range probes {
+		want(t, h[0], probe+" || echo dropped", "dropped")
+	}
+}
+
 func TestPauseAndResume(t *testing.T) {
 	_, h := open(t, "dev01", "dev02")
 	p, err := h[0].Spawn(t.Context(), os.Stderr, "sh", "-c", "busybox nc -l -p 99 -e true")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 )
@@ -12,8 +11,8 @@ import (
 // A Direction is the direction in which a network fault between two hosts applies.
 type Direction int
 
-// The directions of Partition and Loss. Packets are dropped at the receiver, so the
-// sender gets no error.
+// The directions of Partition and Loss. Packets are dropped at the receiver, whatever their protocol: IPv4, IPv6 or
+// ARP. The sender gets no error until its neighbour entry expires. A packet socket for all protocols still sees them.
 const (
 	Both       Direction = iota
 	ToB                  // drops packets from a to b
@@ -32,12 +31,12 @@ func (l *Lab) Loss(ctx context.Context, a, b *Host, way Direction, percent int) 
 		return fmt.Errorf("lab: packet loss of %d percent: want 0 to 100", percent)
 	}
 	if way != ToA {
-		if err := b.lose(ctx, a.Address(), percent); err != nil {
+		if err := b.lose(ctx, a, percent); err != nil {
 			return err
 		}
 	}
 	if way != ToB {
-		return a.lose(ctx, b.Address(), percent)
+		return a.lose(ctx, b, percent)
 	}
 	return nil
 }
@@ -69,8 +68,8 @@ func (l *Lab) others(than *Host) []*Host {
 	return slices.DeleteFunc(slices.Clone(l.hosts), func(h *Host) bool { return h == than })
 }
 
-func (h *Host) lose(ctx context.Context, from netip.Addr, percent int) error {
-	h.drops[from] = percent
+func (h *Host) lose(ctx context.Context, from *Host, percent int) error {
+	h.drops[from.HardwareAddress()] = percent
 	return h.applyDrops(ctx)
 }
 
@@ -98,17 +97,17 @@ func (h *Host) applyDrops(ctx context.Context) error {
 }
 
 // dropTable returns the nftables program that drops packets as configured in drops.
-func dropTable(drops map[netip.Addr]int) string {
+func dropTable(drops map[string]int) string {
 	var b strings.Builder
-	b.WriteString("add table ip skep_lab; delete table ip skep_lab; add table ip skep_lab; ")
-	b.WriteString("add chain ip skep_lab arrive { type filter hook prerouting priority -300; policy accept; }; ")
-	for _, from := range slices.SortedFunc(maps.Keys(drops), netip.Addr.Compare) {
+	b.WriteString("add table netdev skep_lab; delete table netdev skep_lab; add table netdev skep_lab; ")
+	b.WriteString("add chain netdev skep_lab arrive { type filter hook ingress device eth0 priority -300; policy accept; }; ")
+	for _, from := range slices.Sorted(maps.Keys(drops)) {
 		switch percent := drops[from]; percent {
 		case 0:
 		case allPackets:
-			fmt.Fprintf(&b, "add rule ip skep_lab arrive ip saddr %s drop; ", from)
+			fmt.Fprintf(&b, "add rule netdev skep_lab arrive ether saddr %s drop; ", from)
 		default:
-			fmt.Fprintf(&b, "add rule ip skep_lab arrive ip saddr %s numgen random mod 100 < %d drop; ", from, percent)
+			fmt.Fprintf(&b, "add rule netdev skep_lab arrive ether saddr %s numgen random mod 100 < %d drop; ", from, percent)
 		}
 	}
 	return b.String()

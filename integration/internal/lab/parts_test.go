@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,12 +9,12 @@ import (
 
 func TestDropTable(t *testing.T) {
 	t.Parallel()
-	got := dropTable(map[netip.Addr]int{
-		netip.MustParseAddr("10.1.1.13"): 100, netip.MustParseAddr("10.1.1.12"): 25, netip.MustParseAddr("10.1.1.14"): 0,
+	got := dropTable(map[string]int{
+		"02:00:00:00:00:13": 100, "02:00:00:00:00:12": 25, "02:00:00:00:00:14": 0,
 	})
 	_, rules, _ := strings.Cut(got, "policy accept; }; ")
-	const want = "add rule ip skep_lab arrive ip saddr 10.1.1.12 numgen random mod 100 < 25 drop; " +
-		"add rule ip skep_lab arrive ip saddr 10.1.1.13 drop; "
+	const want = "add rule netdev skep_lab arrive ether saddr 02:00:00:00:00:12 numgen random mod 100 < 25 drop; " +
+		"add rule netdev skep_lab arrive ether saddr 02:00:00:00:00:13 drop; "
 	if rules != want {
 		t.Errorf("rules %q, want %q", rules, want)
 	}
