@@ -73,9 +73,11 @@ type options struct {
 	ctl      string
 	fill     string
 	short    bool
-	trials   int
-	loss     time.Duration
-	busy     time.Duration
+
+	trials       int
+	dockerTrials int
+	loss         time.Duration
+	busy         time.Duration
 }
 
 func parse(args []string) (options, error) {
@@ -87,7 +89,8 @@ func parse(args []string) (options, error) {
 	f.IntVar(&o.managers, "managers", 0, "managers, 1, 3 or 5 (default: as the scenario defines)")
 	f.StringVar(&o.kind, "kind", "", "agents: light or real (default: as the scenario defines)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; each run includes every scenario once")
-	f.IntVar(&o.trials, "trials", 10, "outage: trials of each fault that loses a host, whatever the number of runs")
+	f.IntVar(&o.trials, "trials", 10, "outage: trials of each short fault, whatever the number of runs")
+	f.IntVar(&o.dockerTrials, "docker-trials", 1, "outage: the same for Docker")
 	f.DurationVar(&o.loss, "loss", 2*time.Minute, "outage: length of the packet loss; 0 omits it")
 	f.DurationVar(&o.busy, "busy", 2*time.Minute, "outage: how long all cores are busy; 0 omits it")
 	f.StringVar(&o.format, "format", "table", "table, markdown or json")
@@ -108,6 +111,7 @@ func parse(args []string) (options, error) {
 		check(slices.Contains([]int{0, 1, 3, 5}, o.managers), "--managers %d: want 1, 3 or 5", o.managers),
 		check(o.kind == "" || o.kind == "light" || o.kind == "real", "--kind %q: want light or real", o.kind),
 		check(o.trials >= 0 && min(o.loss, o.busy) >= 0, "--trials %d, --loss %v, --busy %v: want 0 or more", o.trials, o.loss, o.busy),
+		check(o.dockerTrials >= 0, "--docker-trials %d: want 0 or more", o.dockerTrials),
 		check(o.runs > 0, "--runs %d: want 1 or more", o.runs))
 }
 

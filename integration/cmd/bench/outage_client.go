@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miekg/dns"
@@ -53,13 +56,16 @@ type route struct {
 	host, port string
 }
 
+func (r route) isFloating() bool   { return strings.HasPrefix(r.name, byFloating) }
+func (r route) isKeepalived() bool { return strings.HasPrefix(r.name, byKeepalived) }
+
 // connect opens a connection and sends its first request. It resolves a name each time, and tries only the first address.
 func (r route) connect(ctx context.Context) (c net.Conn, host int, err error) {
 	deadline := time.Now().Add(answerLimit)
 	if err := lab.Within(r.namespace, func() error {
 		address, err := firstAddress(ctx, r.host)
 		if err == nil {
-			c, err = (&net.Dialer{Deadline: deadline}).DialContext(ctx, "tcp4", net.JoinHostPort(address, r.port))
+			c, err = (&net.Dialer{Deadline: deadline}).DialContext(ctx, "tcp", net.JoinHostPort(address, r.port))
 		}
 		return err
 	}); err != nil {
@@ -101,25 +107,45 @@ func (r route) connectTo(ctx context.Context, want int) (c net.Conn, err error) 
 	return c, err
 }
 
-// A trouble counts the requests on new connections that failed or were slow.
-type trouble struct {
-	failed, slow int
-	last         time.Time // start of the last one
-	err          error     // of the first failed one
+// A trouble lists the requests on new connections that failed or were slow.
+type trouble []badRequest
+
+type badRequest struct {
+	began time.Time
+	err   error // nil for a slow one
 }
 
 func (t *trouble) add(began time.Time, took time.Duration, err error) {
-	switch {
-	case err != nil:
-		t.failed, t.err = t.failed+1, or(t.err, err)
-	case took >= slowAnswer:
-		t.slow++
-	default:
-		return
+	if err != nil || took >= slowAnswer {
+		*t = append(*t, badRequest{began, err})
 	}
-	if began.After(t.last) {
-		t.last = began
+}
+
+// since returns the time from a fault to the start of the last request, or 0.
+func (t trouble) since(fault time.Time) (d time.Duration) {
+	for _, r := range t {
+		d = max(d, r.began.Sub(fault))
 	}
+	return d
+}
+
+// openAt counts the requests that were open when an address moved. An earlier request was already in trouble before the move.
+func (t trouble) openAt(move time.Time) (n int) {
+	const margin = 50 * time.Millisecond // for a request, the announcement, and the kernel's report to this process
+	for _, r := range t {
+		if r.began.Sub(move).Abs() <= margin {
+			n++
+		}
+	}
+	return n
+}
+
+func (t trouble) String() string {
+	failed := slices.DeleteFunc(slices.Clone(t), func(r badRequest) bool { return r.err == nil })
+	if len(failed) == 0 {
+		return fmt.Sprintf("%d slow", len(t))
+	}
+	return fmt.Sprintf("%d slow, %d failed; first error: %v", len(t)-len(failed), len(failed), failed[0].err)
 }
 
 // sendUntil sends requests on new connections at a fixed rate until end closes, and waits for their results.
@@ -152,15 +178,18 @@ type busyConn struct {
 	route string
 	host  int
 	// keepBusy sets the fields below. Without a reset, ended is the end of the observation.
-	ended time.Time
-	reset bool
+	answered, ended time.Time
+	reset           atomic.Bool
 }
 
 // keepBusy sends requests without a timeout, until the connection fails or ctx ends.
 func (c *busyConn) keepBusy(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
 	for err := c.SetDeadline(time.Time{}); err == nil && wait.Sleep(ctx, requestInterval); {
-		_, err = askHost(c)
+		if _, err = askHost(c); err == nil {
+			c.answered = time.Now()
+		}
 	}
-	c.ended, c.reset = time.Now(), ctx.Err() == nil
+	c.ended = time.Now()
+	c.reset.Store(ctx.Err() == nil)
 }

@@ -64,8 +64,9 @@ type pace struct {
 	trials int           // number of leader losses
 	hosts  int           // number of losses of a host, or of a manager's vote
 
-	outages    int           // number of trials of each fault that loses a host under clients
-	loss, busy time.Duration // how long packets are lost, and all cores are busy
+	outages       int           // number of trials of each short fault under clients
+	dockerOutages int           // the same for Docker
+	loss, busy    time.Duration // how long packets are lost, and all cores are busy
 }
 
 // paces returns the pace for the given number of runs, or for the short form. All runs
@@ -73,10 +74,10 @@ type pace struct {
 func paces(o options) pace {
 	if o.short {
 		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, view: 200 * time.Millisecond, pull: time.Second, ones: 2, trials: 1, hosts: 1,
-			outages: min(o.trials, 1), loss: min(o.loss, time.Second), busy: min(o.busy, time.Second)}
+			outages: min(o.trials, 1), dockerOutages: min(o.dockerTrials, 1), loss: min(o.loss, time.Second), busy: min(o.busy, time.Second)}
 	}
 	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, view: 45 * time.Second, pull: 20 * time.Second,
-		ones: 20, trials: (20 + o.runs - 1) / o.runs, hosts: 2, outages: o.trials, loss: o.loss, busy: o.busy}
+		ones: 20, trials: (20 + o.runs - 1) / o.runs, hosts: 2, outages: o.trials, dockerOutages: o.dockerTrials, loss: o.loss, busy: o.busy}
 }
 
 // small returns the scenario's short form, which does everything with small numbers.
