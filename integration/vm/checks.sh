@@ -1,8 +1,11 @@
 #!/bin/bash
 # checks.sh has the functions of the tests on virtual machines. The tests set n to the number of
-# the machine that a command runs on; faults counts the failed checks.
+# the machine that a command runs on, or to "lan" for the bridge between them; faults counts the failed checks.
 faults=0
-vm() { timeout --verbose "${T:-60}" ./machine.sh ssh "$n" "$@"; }
+vm() {
+	if [ "$n" = lan ]; then set -- lan "$@"; else set -- ssh "$n" "$@"; fi
+	timeout --verbose "${T:-60}" ./machine.sh "$@"
+}
 must() { # must WHAT COMMAND: the command succeeds on the machine
 	# The output goes to a file, because the shared connection of ssh keeps a pipe open after the time limit.
 	local status=0

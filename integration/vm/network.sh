@@ -47,6 +47,7 @@ must 'runs a server on each node, and a client on the first' "ctl service update
 until_vm 'the client on the first node sends requests' '[ $(grep -c ok /srv/t/log) -gt 20 ]' 200
 ./machine.sh reboot "$b" >/dev/null || exit 99
 must 'no request fails while the other host shuts down and starts' "[ \$(grep -c ok /srv/t/log) -gt 50 ] && ! grep -n failed /srv/t/log"
+. ./floating.sh
 # Now the client on the second node needs the path between the hosts for each request.
 must 'runs the server on the first node only' "ctl service update -q --replicas 1 --constraint-add node.hostname==vm$a web >/dev/null"
 must 'lets a process encrypt there' "mkdir -p /etc/systemd/system/skep.service.d &&
@@ -61,5 +62,6 @@ must 'the requests are in the tunnel' "[ \$($wg transfer | awk '{ print \$2 }') 
 n=$a must 'kills the process' "kill -KILL \$(pgrep -fx '/[^ ]*ctl tunnel .*')"
 must 'forgets the requests until then' ': >/srv/t/log'
 until_vm 'requests go on with the next process' '[ $(grep -c ok /srv/t/log) -gt 50 ]' 300
+remove_holder
 for n in "$a" "$b"; do ./machine.sh off "$n"; done
 finish

@@ -16,7 +16,7 @@ vm-test: as-root $(DEBIAN:%=vm-test-%) ## the Debian package and the self-contai
 
 vm-test-%: VM = $(CACHE)/vm-$*
 vm-test-%: lab-packages deb one-file
-	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh=openssh-client
+	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh=openssh-client curl=curl
 	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
