@@ -33,6 +33,7 @@ func oldDescription() *modelv1.NodeDescription {
 		Trusts: slices.Repeat([]byte{4}, 32), WireguardKey: slices.Repeat([]byte{5}, 32), WireguardNextKey: slices.Repeat([]byte{6}, 32), History: slices.Repeat([]byte{7}, 16),
 		FeatureLevel: 1, Routes: []string{"10.8.0.0/16"}, KeptPorts: []string{"31001/udp"}, NetworkFault: "no nftables", Fips: true, VolumesUnknown: true,
 		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed", Addresses: []string{"10.0.0.97"},
+		Subnets: []string{"10.0.0.0/24"}, FloatingAddresses: []string{"10.0.0.96"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
 	}
 }

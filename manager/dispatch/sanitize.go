@@ -8,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -31,6 +32,8 @@ const (
 	maxRoutes = 64
 	// maxAddresses is the number of addresses that managers keep for a node. They drop the others.
 	maxAddresses = 64
+	// maxSubnets is the same for its subnets.
+	maxSubnets = 64
 	// maxKeptPorts is the number of kept ports that managers store for a node.
 	maxKeptPorts = 1000
 	// maxReports is more than an agent sends in one message.
@@ -92,7 +95,8 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		WireguardNextKey: d.GetWireguardNextKey()[:min(maxDigest, len(d.GetWireguardNextKey()))],
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
 		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
-		Addresses: sanitizeAddresses(d.GetAddresses()), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason), Selinux: d.GetSelinux(),
+		Addresses: sanitizeAddresses(d.GetAddresses(), maxAddresses), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason), Selinux: d.GetSelinux(),
+		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
 	for _, port := range d.GetKeptPorts()[:min(maxKeptPorts, len(d.GetKeptPorts()))] {
 		out.KeptPorts = append(out.KeptPorts, rpc.OneLine(port, maxPort))
@@ -139,8 +143,17 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 	return out
 }
 
-func sanitizeAddresses(texts []string) (out []string) {
-	for _, text := range texts[:min(maxAddresses, len(texts))] {
+func sanitizeSubnets(texts []string) (out []string) {
+	for _, text := range texts[:min(maxSubnets, len(texts))] {
+		if p, err := netip.ParsePrefix(text); err == nil && p.Bits() > 0 {
+			out = append(out, p.Masked().String())
+		}
+	}
+	return out
+}
+
+func sanitizeAddresses(texts []string, limit int) (out []string) {
+	for _, text := range texts[:min(limit, len(texts))] {
 		if a, err := netip.ParseAddr(text); err == nil && a.IsGlobalUnicast() {
 			out = append(out, a.WithZone("").String())
 		}

@@ -172,7 +172,7 @@ func TestSanitizeKeepsEveryField(t *testing.T) {
 	d, status := &modelv1.NodeDescription{}, &modelv1.TaskStatus{}
 	fill(d.ProtoReflect())
 	fill(status.ProtoReflect())
-	d.Addresses = []string{"10.0.0.1"}
+	d.Addresses, d.FloatingAddresses = []string{"10.0.0.1"}, []string{"10.0.0.2"}
 	if got := sanitizeDescription(d); !proto.Equal(got, d) {
 		t.Errorf("sanitized description = %v, want %v", got, d)
 	}

@@ -50,7 +50,7 @@ func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.KeptPorts = nil
+	known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
 	if snap.FeatureLevel() < featurelevel.Fourth {
 		known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
 	}

@@ -49,9 +49,12 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	t.Parallel()
 	r := newReplica(t)
 	agg := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
-	reported := sanitizeDescription(&modelv1.NodeDescription{Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"}})
+	reported := sanitizeDescription(&modelv1.NodeDescription{
+		Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"},
+		Subnets: []string{"192.0.2.1/24", "::/0", "}"}, FloatingAddresses: []string{"FD99::7", "}"},
+	})
 	check := func(level uint32, d *modelv1.NodeDescription, want ...string) {
-		if got := slices.Concat(d.GetAddresses(), d.GetKeptPorts()); !slices.Equal(got, want) {
+		if got := slices.Concat(d.GetAddresses(), d.GetKeptPorts(), d.GetSubnets(), d.GetFloatingAddresses()); !slices.Equal(got, want) {
 			t.Errorf("at level %d, the leader writes %q, want %q", level, got, want)
 		}
 	}
@@ -62,5 +65,5 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	}
 	check(r.Snapshot().FeatureLevel(), agg.storable(r.Snapshot(), nodeN(1), reported))
 	raise(featurelevel.Fourth, "fd99::1")
-	raise(featurelevel.Fifth, "fd99::1", "65535/udp")
+	raise(featurelevel.Fifth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7")
 }

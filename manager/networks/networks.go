@@ -24,7 +24,7 @@ const (
 	maxPerStep = 1000
 )
 
-// Step numbers the nodes as soon as there is a network, and deletes the networks that are being
+// Step numbers the nodes as soon as there is a network or a floating address, and deletes the networks that are being
 // removed and have no address left.
 func Step(ctx context.Context, db *store.DB) error {
 	if p := planStep(db.Store().Snapshot()); len(p.nodes)+len(p.networks) == 0 {
@@ -60,7 +60,7 @@ type numberedNode struct {
 
 func planStep(snap *store.Snapshot) plan {
 	var p plan
-	used := false
+	used := len(snap.Cluster().GetFloatingAddresses()) > 0
 	for n := range snap.Networks() {
 		used = true
 		if x, err := id.FromBytes(n.GetId()); err == nil && n.GetRemoving() && isFree(snap, x) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -63,11 +64,12 @@ func (n nodeNetworks) find(k objectKey) *networkObject {
 
 // A Session has the network state that one session has sent.
 type Session struct {
-	networks     *Networks
-	node         id.ID
-	accepted     bool // by the agent
-	acceptsTeams bool
-	wake         chan<- struct{} // of the session
+	networks        *Networks
+	node            id.ID
+	accepted        bool // by the agent
+	acceptsTeams    bool
+	acceptsFloating bool
+	wake            chan<- struct{} // of the session
 
 	// current has the sets that Refresh has read. Only the session's goroutine writes it,
 	// and it holds networks.mu to do so.
@@ -84,7 +86,10 @@ type Session struct {
 // Open returns the state of a new session of a node, whose agent has a feature level. Networks sends to wake, without
 // waiting, when the session has changes. The caller must close the result.
 func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Session {
-	s := &Session{networks: n, node: node, accepted: agentLevel >= featurelevel.Second, acceptsTeams: agentLevel >= featurelevel.Fourth, wake: wake}
+	s := &Session{
+		networks: n, node: node, wake: wake, accepted: agentLevel >= featurelevel.Second,
+		acceptsTeams: agentLevel >= featurelevel.Fourth, acceptsFloating: agentLevel >= featurelevel.Fifth,
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.sessions == nil {
@@ -147,10 +152,8 @@ func (s *Session) Next(snap *store.Snapshot, whole bool) (state *dispatchv1.Netw
 	}
 	put, drop := compareNetworks(s.sent, s.current, peerKey(s.number))
 	s.sent = s.current
-	if path := s.currentDataPath(snap); !proto.Equal(path, s.dataPath) {
-		if s.dataPath = path; path != nil {
-			put = append(put, path)
-		}
+	if path := s.nextDataPath(snap); path != nil {
+		put = append(put, path)
 	}
 	if len(put) > 0 {
 		state = &dispatchv1.NetworkState{ChangedAt: changedAt}
@@ -161,17 +164,44 @@ func (s *Session) Next(snap *store.Snapshot, whole bool) (state *dispatchv1.Netw
 	return state, drop
 }
 
-// currentDataPath returns the settings for the packets of the node, or nil if it needs no objects. The agent drops them
-// with its last object, and never has the node itself as a peer.
-func (s *Session) currentDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
-	if !slices.ContainsFunc(s.current, func(x nodeNetwork) bool { return x.set.hasOther(peerKey(s.number)) }) {
+// nextDataPath returns the data path if the agent needs a new one, or nil. The agent drops its data path when it has neither
+// objects nor floating addresses, and never has the node itself as a peer.
+func (s *Session) nextDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
+	sent, addresses := s.dataPath, s.floatingAddresses(snap)
+	hasObjects := slices.ContainsFunc(s.current, func(x nodeNetwork) bool { return x.set.hasOther(peerKey(s.number)) })
+	if !hasObjects && len(addresses) == 0 {
+		if s.dataPath = nil; len(sent.GetFloatingAddresses()) > 0 {
+			return s.newDataPath(snap, nil)
+		}
 		return nil
 	}
+	if s.dataPath = s.newDataPath(snap, addresses); proto.Equal(s.dataPath, sent) {
+		return nil
+	}
+	return s.dataPath
+}
+
+// floatingAddresses returns those that the node serves. Package dispatch wakes the session when the cluster or the node changes.
+func (s *Session) floatingAddresses(snap *store.Snapshot) (out []*dispatchv1.FloatingAddress) {
+	if !s.acceptsFloating || s.number == 0 {
+		return nil
+	}
+	for _, a := range snap.Cluster().GetFloatingAddresses() {
+		if n := snap.Node(s.node); !floatingspec.IsOwn(n, a.GetAddress()) {
+			out = append(out, &dispatchv1.FloatingAddress{Address: a.GetAddress(), Rank: uint32(floatingspec.Rank(a, n))})
+		}
+	}
+	return out
+}
+
+// newDataPath returns the settings for the packets of the node.
+func (s *Session) newDataPath(snap *store.Snapshot, addresses []*dispatchv1.FloatingAddress) *dispatchv1.DataPath {
 	settings := snap.Cluster().GetSpec().GetNetworks()
 	encryption := cmp.Or(settings.GetEncryption(), modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD)
 	return &dispatchv1.DataPath{
 		Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu(),
 		ChecksAddresses: snap.Cluster().GetChecksAddresses(), ResetAfter: int64(resetAfter(snap.Cluster().GetSpec())),
+		FloatingAddresses: addresses,
 	}
 }
 
