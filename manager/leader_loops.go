@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/manager/auditor"
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/logins"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/keys/servicekeys"
 	"github.com/skep-project/skep/manager/networks"
@@ -114,8 +115,10 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "keys of issuers", pause: logins.FetchPause, step: m.refreshIssuerKeys},
 		// Addresses that were released become free without an event, so the step also runs
 		// every few seconds.
-		{name: "networks", action: "KeepNetworks", watch: []store.Key{node, {Kind: store.KindNetwork}}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.Step(ctx, m.db) }},
+		{name: "networks", action: "KeepNetworks", watch: []store.Key{cluster, node, {Kind: store.KindNetwork}}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.Step(ctx, m.db) }},
 		{name: "address check", action: "KeepNetworks", watch: []store.Key{cluster}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.StartAddressCheck(ctx, m.db) }},
+		// New candidates make no audit record.
+		{name: "floating addresses", watch: []store.Key{cluster, node}, pause: time.Minute, step: func(ctx context.Context) error { return floating.Step(ctx, m.db) }},
 		{name: "subnets", action: "KeepNetworks", pause: time.Second, step: func(ctx context.Context) error { return control.GrowNetworks(ctx, m.db) }},
 		{name: "secrets", action: "RotateSecret", watch: []store.Key{{Kind: store.KindSecret}, {Kind: store.KindService}}, pause: time.Minute,
 			step: func(ctx context.Context) error { return control.RotateSecrets(ctx, m.db, m.cfg.Log) }},

@@ -78,10 +78,13 @@ func (s *Server) CheckSwarm(context.Context, *controlv1.CheckSwarmRequest) (*con
 	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap)}, nil
 }
 
-// UpdateCluster replaces the spec of the cluster.
+// UpdateCluster replaces the spec of the cluster, and adds and removes floating addresses.
 func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateClusterRequest) (*controlv1.UpdateClusterResponse, error) {
 	check := func(snap *store.Snapshot) (id.ID, error) {
 		if err := CheckSettings(msg.GetSpec()); err != nil {
+			return id.ID{}, err
+		}
+		if err := s.probeAddresses(ctx, snap, msg); err != nil {
 			return id.ID{}, err
 		}
 		return id.ID{}, s.checkExternal(ctx, snap, msg)
@@ -122,6 +125,9 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 			return err
 		}
 		if err := s.rescheduleBackups(tx.Snapshot, c, msg.GetRetryBackup(), now(tx.Base())); err != nil {
+			return err
+		}
+		if c.FloatingAddresses, err = editedAddresses(tx.Base(), msg); err != nil {
 			return err
 		}
 		ensureDefaultTokens(c, workerToken, managerToken)

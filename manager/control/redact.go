@@ -34,6 +34,7 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
 		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
 		ImageTrust: c.GetImageTrust(), ChecksAddresses: c.GetChecksAddresses(), ServiceCa: serviceca.Public(c.GetServiceCa()),
+		FloatingAddresses: c.GetFloatingAddresses(),
 	}
 	if condemnation := c.GetCondemnation(); condemnation != nil {
 		out.Condemnation = &modelv1.Condemnation{

@@ -8,6 +8,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// Satisfies reports whether the record of a node satisfies c.
+func Satisfies(record *modelv1.Node, c constraint.Constraint) bool {
+	n := NodeOf(record)
+	return satisfies(&n, c)
+}
+
 // satisfies reports whether n satisfies c. A missing label counts as the empty
 // value, so it satisfies every "!=".
 func satisfies(n *Node, c constraint.Constraint) bool {

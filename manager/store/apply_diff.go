@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/imagetrust"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -66,6 +67,9 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 		t.addIf(every == 0, "no scheduled root rotation")
 	}
 	for _, text := range imagetrust.Changes(a.GetImageTrust(), b.GetImageTrust()) {
+		t.addIf(true, "%s", text)
+	}
+	for _, text := range floatingspec.Changes(a.GetFloatingAddresses(), b.GetFloatingAddresses()) {
 		t.addIf(true, "%s", text)
 	}
 	t.serviceCA(a, b)

@@ -93,7 +93,7 @@ func clusterForTeams(c *modelv1.Cluster) *modelv1.Cluster {
 	return &modelv1.Cluster{
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), HistoryIndex: c.GetHistoryIndex(), HistoryAt: c.GetHistoryAt(),
 		FeatureLevel: c.GetFeatureLevel(), Fips: c.GetFips(), LongestLease: c.GetLongestLease(), FormerLeases: c.GetFormerLeases(),
-		ImageTrust: c.GetImageTrust(), ServiceCa: serviceca.Public(c.GetServiceCa()),
+		ImageTrust: c.GetImageTrust(), ServiceCa: serviceca.Public(c.GetServiceCa()), FloatingAddresses: c.GetFloatingAddresses(),
 		Root: &modelv1.RootCA{Certificates: c.GetRoot().GetCertificates()},
 		Spec: &modelv1.ClusterSpec{
 			Name: spec.GetName(), HeartbeatPeriod: spec.GetHeartbeatPeriod(), Lease: spec.GetLease(), TaskHistory: spec.GetTaskHistory(), Networks: spec.GetNetworks(),

@@ -37,6 +37,15 @@ func NodeName(n *modelv1.Node) string {
 	return idOf(n.GetId()).String()
 }
 
+// NodeNames returns the names of nodes, separated by commas.
+func NodeNames(nodes []*modelv1.Node) string {
+	var names []string
+	for _, n := range nodes {
+		names = append(names, NodeName(n))
+	}
+	return strings.Join(names, ", ")
+}
+
 // NodeRef returns what names a node in a command to copy.
 func NodeRef(n *modelv1.Node) string { return shell.NodeRef(NodeName(n), idOf(n.GetId()).String()) }
 

@@ -17,6 +17,7 @@ var actions = []string{
 	"update-paused", "update-completed", "rollback-started", "rollback-paused", "rollback-completed", // services
 	"run-started", "run-completed", "run-failed", "run-stopped", "run-timed-out", "run-skipped", // jobs
 	dataLeft, // tasks
+	"address-taken", "address-released",
 	"token-rotated", "backup-saved", "backup-failed", "new-history", LossesDeferred, "root-rotation-start", "root-rotation-phase", "root-rotation-end",
 	"condemn-start", "condemn-step", "condemn-end", ExternalFails, ExternalBack, // the swarm
 	"pending", "accept", "reject", "lapse", // nodes that wait for approval

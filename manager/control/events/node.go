@@ -2,6 +2,7 @@ package events
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -36,6 +37,20 @@ func (eb *eventBuilder) node(x id.ID, old, n *modelv1.Node) {
 	}
 	eb.nodeStatus(x, old, n)
 	eb.nodeCertificate(x, old, n)
+	eb.nodeAddresses(x, old.GetDescription().GetFloatingAddresses(), n.GetDescription().GetFloatingAddresses())
+}
+
+// nodeAddresses adds an event for each floating address that a node begins or ceases to report.
+func (eb *eventBuilder) nodeAddresses(x id.ID, was, is []string) {
+	add := func(action string, addresses, except []string) {
+		for _, a := range addresses {
+			if !slices.Contains(except, a) {
+				eb.add(eb.nodeEntry(x), action, "", map[string]string{"address": a})
+			}
+		}
+	}
+	add("address-released", was, is)
+	add("address-taken", is, was)
 }
 
 // nodeCertificate adds events for revoked certificates and for a node that waits for approval

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -48,6 +49,9 @@ func (eb *eventBuilder) swarm(old, c *modelv1.Cluster) {
 	}
 	if changes := imagetrust.Changes(old.GetImageTrust(), c.GetImageTrust()); len(changes) > 0 {
 		eb.add(eb.swarmEntry(), "update", "", map[string]string{"imagetrust": strings.Join(changes, ", ")})
+	}
+	if changes := floatingspec.Changes(old.GetFloatingAddresses(), c.GetFloatingAddresses()); len(changes) > 0 {
+		eb.add(eb.swarmEntry(), "update", "", map[string]string{"floatingaddresses": strings.Join(changes, ", ")})
 	}
 	eb.root(old.GetRoot(), c.GetRoot())
 	eb.serviceCA(old.GetServiceCa(), c.GetServiceCa())

@@ -57,9 +57,12 @@ type Server struct{ cfg Config }
 // New returns a Server.
 func New(cfg Config) *Server { return &Server{cfg} }
 
-// Explain returns why a service, task or node is not as it should be.
+// Explain returns why a service, task, node or floating address is not as it should be.
 func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*controlv1.ExplainResponse, error) {
 	snap := s.cfg.DB.Snapshot()
+	if a := floatingAddressOf(snap, msg.GetRef()); a != nil {
+		return explainAddress(snap, a), nil
+	}
 	svc, t, n, err := s.explained(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err

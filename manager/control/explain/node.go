@@ -68,6 +68,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 		e.add(rankWaiting, name+": the rotation of the root CA waits for it", "ctl swarm ca", reason, "the previous root stays trusted until the node renews its certificate or is removed")
 	}
 	e.withoutTasks(n)
+	e.heldAddresses(n)
 }
 
 // leavingTasks adds the tasks that must leave a node, and their deadline.

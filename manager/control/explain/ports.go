@@ -12,9 +12,14 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// publishedPorts returns the ports of a service in both modes.
+func (e *explainer) publishedPorts(svc *modelv1.Service) []*modelv1.PublishedPort {
+	return slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
+}
+
 // keptPorts adds the published ports of a service that processes of hosts have.
 func (e *explainer) keptPorts(svc *modelv1.Service, tasks []*store.Task) {
-	ports := slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
+	ports := e.publishedPorts(svc)
 	withTasks := nodesWithNetworks(e.snap, tasks) // networks names those that do not answer
 	for _, node := range nodesToCheck(e.snap, svc, tasks) {
 		if text := e.silent[node]; text != "" && !slices.Contains(withTasks, node) {

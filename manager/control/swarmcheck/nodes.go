@@ -5,8 +5,10 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,6 +27,28 @@ func managers(snap *store.Snapshot) weaknesses {
 	missing := minVoters - voters
 	return weakIf(missing > 0, fmt.Sprintf("the swarm has %s; join %s with the token, or promote workers that no service needs", count(voters, "voting member"), count(missing, "more host")),
 		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
+}
+
+func floatingAddresses(snap *store.Snapshot) (found weaknesses) {
+	for _, a := range snap.Cluster().GetFloatingAddresses() {
+		if detail := addressWeakness(snap, a); detail != "" {
+			found = append(found, weakness(a.GetAddress(), detail, floatingspec.ExplainCommand(a.GetAddress()))...)
+		}
+	}
+	return found
+}
+
+func addressWeakness(snap *store.Snapshot, a *modelv1.FloatingAddress) string {
+	switch holders, ready := floatingspec.Holders(snap.Nodes(), a.GetAddress()), floating.ReadyCandidates(snap, a); {
+	case a.GetUnannounced():
+	case len(holders) == 0:
+		return "no ready node holds it"
+	case len(holders) > 1:
+		return "several nodes hold it: " + display.NodeNames(holders)
+	case len(ready) == 1:
+		return "its only ready candidate is " + display.NodeNames(ready)
+	}
+	return ""
 }
 
 func encryption(snap *store.Snapshot) weaknesses {

@@ -47,6 +47,7 @@ var checks = []struct {
 	{"login-rules", high, "a token that matches one of these rules gives control of the whole swarm", loginRules},
 	{"backup", high, "if the managers are lost, so are all services and secrets", backup},
 	{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
+	{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", floatingAddresses},
 	{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 	{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
 	{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},
