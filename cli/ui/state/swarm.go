@@ -53,6 +53,8 @@ type Swarm struct {
 	Lease time.Duration
 	// RootRotation is the rotation of the root CA that is in progress, or nil. It can be as old as listsPause.
 	RootRotation *controlv1.RotationView
+	// FloatingAddresses are those of the settings. The nodes report which of them they hold.
+	FloatingAddresses []*modelv1.FloatingAddress
 
 	// Nodes, Services and Stacks are sorted by name.
 	Nodes    []*Node
@@ -117,6 +119,7 @@ func newSwarm(f *facts) *Swarm {
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
 		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
 		RootRotation: f.rotation, Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
+		FloatingAddresses: f.cluster.GetFloatingAddresses(),
 	}
 	s.addNodes(f)
 	s.addServices(f)

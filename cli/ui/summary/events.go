@@ -179,6 +179,10 @@ func describeNode(e state.Event) (Kind, string) {
 			return Failed, "is the leader, after " + without + " without one"
 		}
 		return Note, "is the leader"
+	case "address-taken":
+		return Note, "took the floating address " + e.Attribute("address")
+	case "address-released":
+		return Note, "released the floating address " + e.Attribute("address")
 	case "clock", "clone", "pending":
 		return Warning, cmp.Or(e.GetReason(), "waits for approval")
 	case "create":

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -27,7 +28,7 @@ type Level int
 // The values of Level.
 const (
 	Fine Level = iota
-	// Attention means that a service has trouble.
+	// Attention means that a service or a floating address has trouble.
 	Attention
 	// Alert means that a node or the quorum is lost.
 	Alert
@@ -43,7 +44,25 @@ type Lines struct {
 }
 
 // Swarm returns the first two lines about a swarm.
-func Swarm(s *state.Swarm) Lines { return withRotation(worst(s), s) }
+func Swarm(s *state.Swarm) Lines { return withRotation(withUnheldAddresses(worst(s), s), s) }
+
+// withUnheldAddresses adds the floating addresses that lack a holder. Without a leader, the reports of nodes are out of date.
+func withUnheldAddresses(l Lines, s *state.Swarm) Lines {
+	unheld := state.Where(s.FloatingAddresses, func(a *modelv1.FloatingAddress) bool {
+		holds := func(n *state.Node) bool { return floatingspec.Holds(n.GetNode(), a.GetAddress()) }
+		return floatingspec.IsAnnounced(a) && !slices.ContainsFunc(s.Nodes, holds)
+	})
+	if len(unheld) == 0 || s.Contact != state.Live {
+		return l
+	}
+	names := Names(unheld, (*modelv1.FloatingAddress).GetAddress)
+	text := "No ready node holds the floating " + Verb(len(names), "address ", "addresses ") + List(names) + "."
+	if l.Level == Fine {
+		return Lines{Level: Attention, First: text, Second: sentences("Run "+floatingspec.ExplainCommand(names[0])+".", nodeFaults(s))}
+	}
+	l.Second = sentences(l.Second, text)
+	return l
+}
 
 func worst(s *state.Swarm) Lines {
 	missed, troubled := missedNodes(s), s.Troubled()

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/action"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/floatingspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -28,6 +29,8 @@ type nodeRow struct {
 	Tasks           string
 	Address, Labels string
 	Certificate     string
+	// Floating has the floating addresses that the node holds.
+	Floating []string
 }
 
 // maxLabels limits the characters of a node's labels in a row.
@@ -36,7 +39,7 @@ const maxLabels = 40
 func newNodeRow(s *state.Swarm, n *state.Node) nodeRow {
 	row := nodeRow{
 		ID: "n-" + n.Ref, Name: n.Name, Path: nodePath(n), Hex: hexReady, Absent: n.Absent(), Role: role(s, n), Tasks: summary.Number(summary.TasksUp(n)),
-		Address: n.GetNode().GetDescription().GetAddress(), Labels: cut(labels(n), maxLabels),
+		Address: n.GetNode().GetDescription().GetAddress(), Labels: cut(labels(n), maxLabels), Floating: floatingspec.HeldBy(n.GetNode()),
 	}
 	if row.CPU, row.Memory = shares(n.Usage, n.Capacity()); n.Host != nil {
 		row.CPU, row.Memory = percentOf(n.Host.CPU, 1), percentOf(n.Host.Memory, 1)
@@ -192,6 +195,7 @@ func machine(s *state.Swarm, n *state.Node) []setting {
 	return filled([]setting{
 		{Name: "Role", Text: cmp.Or(role(s, n), "worker")},
 		{Name: "Address", Text: d.GetAddress()},
+		{Name: "Floating address", Text: strings.Join(floatingspec.HeldBy(n.GetNode()), ", ")},
 		{Name: "Labels", Text: labels(n)},
 		{Name: "System", Text: strings.TrimSpace(d.GetOs() + " " + d.GetArchitecture())},
 		{Name: "Skep", Text: d.GetVersion(), Note: d.GetRuntime()},

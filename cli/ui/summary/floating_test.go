@@ -1,0 +1,24 @@
+package summary_test
+
+import (
+	"testing"
+
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/cli/ui/uitest"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestAnAnnouncedAddressWithoutAHolderNeedsAttention(t *testing.T) {
+	swarm := uitest.New(1, 1)
+	swarm.Node("w01").Node.Description.FloatingAddresses = []string{"192.0.2.10"}
+	s, err := state.Read(t.Context(), swarm.List)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "192.0.2.10"}, {Address: "192.0.2.11"}, {Address: "192.0.2.12", Unannounced: true}}
+	want := summary.Lines{Level: summary.Attention, First: "No ready node holds the floating address 192.0.2.11.", Second: "Run ctl explain 192.0.2.11."}
+	if got := summary.Swarm(s); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
