@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
@@ -212,6 +213,8 @@ type clusterInfo struct {
 	DataPathMTU        uint32   `json:",omitempty"`
 	DataPathEncryption string   `json:",omitempty"`
 	DefaultNetwork     string   `json:",omitempty"`
+	// FloatingAddresses have the syntax of --address-add.
+	FloatingAddresses []string `json:",omitempty"`
 	// Backups is nil without a schedule.
 	Backups *backupInfo `json:",omitempty"`
 	// FeatureLevel is nil if the manager that answered is of a version without feature
@@ -285,6 +288,9 @@ func (s *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
 	}
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Third {
 		s.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
+	}
+	for _, a := range g.GetCluster().GetFloatingAddresses() {
+		s.Cluster.FloatingAddresses = append(s.Cluster.FloatingAddresses, floatingspec.Format(a))
 	}
 	if trust := g.GetCluster().GetImageTrust(); len(trust.GetRules()) > 0 {
 		s.Cluster.ImageTrust = imagetrust.Mode(trust)

@@ -130,6 +130,7 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 		}
 		field(1, "Data Path Encryption", c.DataPathEncryption)
 	}
+	list(b, "Floating Addresses", c.FloatingAddresses)
 	b.WriteString(" Orchestration:\n")
 	field(2, "Task History Retention Limit", c.TaskHistory)
 	if c.AutoBalance {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -80,7 +81,11 @@ func (s *Swarm) UpdateCluster(_ context.Context, q *controlv1.UpdateClusterReque
 		return nil, err
 	}
 	s.Cluster = proto.CloneOf(s.Cluster)
-	s.Cluster.Cluster.Spec = q.GetSpec()
+	addresses, err := floatingspec.Edit(s.Cluster.GetCluster().GetFloatingAddresses(), q.GetAddAddresses(), q.GetRemoveAddresses())
+	if err != nil {
+		return nil, err
+	}
+	s.Cluster.Cluster.Spec, s.Cluster.Cluster.FloatingAddresses = q.GetSpec(), addresses
 	return &controlv1.UpdateClusterResponse{Cluster: s.Cluster.GetCluster()}, nil
 }
 

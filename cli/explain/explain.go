@@ -25,9 +25,10 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
 		Usage:     "show why a service, task or node is not as it should be",
-		ArgsUsage: "[SERVICE|TASK|NODE]",
+		ArgsUsage: "[SERVICE|TASK|NODE|ADDRESS]",
 		Description: "Without an argument, the command says in two lines how the whole swarm is, as the web UI (\"ctl ui\") does. " +
 			"TASK is SERVICE.SLOT, such as web.1, or the id of a task. The likeliest cause comes first, with what led to it and the next command. " +
+			"For a floating ADDRESS, the command shows the holder and the candidates. " +
 			"Without a quorum, a manager answers from its last state. If a service and a node have the same name, use the id of the node.",
 		Flags: []cli.Flag{formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},
 		Before: func(c *cli.Context) error {

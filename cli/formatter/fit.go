@@ -23,6 +23,8 @@ type Cell struct {
 	// DropOrder orders the columns that may be dropped; 1 is dropped first. 0 means that the
 	// column stays.
 	DropOrder int
+	// OnlyWith names a text field. If it is set, the column appears only if a row has a value there.
+	OnlyWith string
 }
 
 // A column is a column of a table that is fitted to the terminal. texts[0] is the header.

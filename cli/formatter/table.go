@@ -52,6 +52,9 @@ type Options struct {
 
 // Print writes rows to w with the options in look.
 func (t Table) Print(w io.Writer, look Options, rows []Row) error {
+	t.Default = slices.DeleteFunc(slices.Clone(t.Default), func(c Cell) bool {
+		return c.OnlyWith != "" && !slices.ContainsFunc(rows, func(r Row) bool { return r[c.OnlyWith] != "" })
+	})
 	switch {
 	case look.Quiet:
 		return t.lines(w, "{{."+t.Quiet+"}}", rows)

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/selinux"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -111,6 +112,7 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 		d.Field("Clock", formatter.Clock(n.GetStatus().GetClockAhead(), n.GetStatus().GetClockBy()))
 		d.Field("Availability", formatter.Title(availability(n)))
 		d.Field("Address", address(n))
+		d.Items("Floating Addresses", floatingspec.HeldBy(n))
 	})
 	if m := view.GetManager(); m != nil {
 		det.Block("Manager Status", func(d *formatter.Details) {

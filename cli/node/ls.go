@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/internal/floatingspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -22,11 +24,13 @@ var table = formatter.Table{
 		{Field: "ManagerStatus", Header: "MANAGER STATUS"}, {Field: "EngineVersion", Header: "ENGINE VERSION"},
 		{Field: "Conditions"},
 		{Field: "TLSStatus", Header: "TLS STATUS"}, {Field: "Address", Header: "ADDRESS"}, {Field: "Key", Header: "KEY"},
+		{Field: "FloatingAddresses", Header: "FLOATING ADDRESS"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.ID}} {{if .Self}}*{{else}} {{ end }}", Short: "{{truncate .ID 12}}", DropOrder: 2},
 		{Text: "{{.Hostname}}", Short: "{{if .Self}}* {{end}}{{.Hostname}}", MinWidth: 12},
 		{Text: "{{.Status}}{{if .Conditions}} ({{.Conditions}}){{end}}"}, {Text: "{{.Availability}}", DropOrder: 3}, {Text: "{{.ManagerStatus}}"}, {Text: "{{.EngineVersion}}", DropOrder: 1, MinWidth: 14},
+		{Text: "{{.FloatingAddresses}}", OnlyWith: "FloatingAddresses", MinWidth: 16},
 	},
 	Quiet: "ID",
 }
@@ -67,6 +71,8 @@ func row(n *controlv1.NodeView, clock time.Time) formatter.Row {
 		"TLSStatus":     tlsStatus(n.GetNode(), clock),
 		"Address":       address(n.GetNode()),
 		"Key":           fingerprint(n.GetNode()),
+
+		"FloatingAddresses": strings.Join(floatingspec.HeldBy(n.GetNode()), ", "),
 	}
 }
 

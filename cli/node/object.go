@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/floatingspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -80,6 +81,8 @@ type nodeStatus struct {
 	Conditions []formatter.Condition `json:",omitempty"`
 	// Clock describes the node's clock skew. It is empty if the clock is correct.
 	Clock string `json:",omitempty"`
+	// FloatingAddresses are those that the node holds.
+	FloatingAddresses []string `json:",omitempty"`
 }
 
 type managerState struct {
@@ -107,7 +110,7 @@ func newObject(resp *controlv1.GetNodeResponse) object {
 		GoneAfter:   time.Duration(n.GetGoneAfter()),
 		Description: newDescription(n.GetDescription(), resp.GetRoots()),
 		Status: nodeStatus{State: lower(formatter.NodeState(n)), Message: n.GetStatus().GetMessage(),
-			Addr: address(n), LostSince: formatter.Time(n.GetStatus().GetLostSince()),
+			Addr: address(n), FloatingAddresses: floatingspec.HeldBy(n), LostSince: formatter.Time(n.GetStatus().GetLostSince()),
 			TwinAddr: n.GetStatus().GetTwinAddress(), Conditions: formatter.NodeConditions(n),
 			Clock: formatter.Clock(n.GetStatus().GetClockAhead(), n.GetStatus().GetClockBy())},
 	}

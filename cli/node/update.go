@@ -20,7 +20,8 @@ func update(s *iostreams.Streams) *cli.Command {
 		Usage:     "change a node",
 		ArgsUsage: "NODE",
 		Description: "After a drain or a change of labels, the command waits until the tasks that must leave the node have ended. " +
-			"Each one serves until its successor is prepared, or until the deadline. With --deadline never, the command fails at its timeout.",
+			"Each one serves until its successor is prepared, or until the deadline. With --deadline never, the command fails at its timeout. " +
+			"A drain also waits up to 10s until other nodes hold the floating addresses of the node.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "availability", Usage: "active, pause or drain"},
 			&cli.StringSliceFlag{Name: "label-add", KeepSpace: true, Usage: "add or change the label `KEY=VALUE`"},
@@ -59,6 +60,7 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		if err := d.wait(c.Context); err != nil {
 			return err
 		}
+		d.awaitAddresses(c.Context)
 	}
 	return api.Streams().Println("%s", req.GetRef())
 }

@@ -3,6 +3,7 @@ package swarm
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -22,7 +23,7 @@ func update(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "update",
 		Usage: "change the settings of the swarm",
-		Flags: append(append(settingFlags(false), backupFlags()...),
+		Flags: append(slices.Concat(settingFlags(false), backupFlags(), floatingFlags()),
 			externalFlag("change the address of the external CA that has the root's key"),
 			&cli.StringFlag{Name: "feature-level", Usage: "enable the `latest` features after an upgrade; managers can then no longer run older versions"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
@@ -35,6 +36,10 @@ func update(s *iostreams.Streams) *cli.Command {
 			if _, err := readExternal(c.StringSlice("external-ca")); err != nil {
 				return err
 			}
+			if err := setAddresses(c, &controlv1.UpdateClusterRequest{}); err != nil {
+				return err
+			}
+			given = given || changesAddresses(c)
 			if level := c.String("feature-level"); c.IsSet("feature-level") && level != "latest" {
 				return iostreams.UsageError(`--feature-level %q: want "latest"`, level)
 			}
@@ -94,7 +99,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		if req.External, err = readExternal(c.StringSlice("external-ca")); err != nil {
 			return err
 		}
-		if err := cmp.Or(checkLease(req.GetSpec()), checkBackups(req.GetSpec())); err != nil {
+		if err := cmp.Or(setAddresses(c, req), checkLease(req.GetSpec()), checkBackups(req.GetSpec())); err != nil {
 			return err
 		}
 		if try == 1 && c.IsSet("feature-level") { // before the settings that need it, and after their check: it never goes down
@@ -117,7 +122,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			if resp.GetCluster().GetSpec().GetAutolock() && !req.GetSpec().GetAutolock() {
 				warnOfLockedManagers(ctx, api)
 			}
-			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
+			err := printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
+			reportAddresses(ctx, api, req, resp.GetCluster(), updated.GetCluster())
+			return err
 		}
 		if !conn.RetriesConflict(err, try) {
 			return err
@@ -127,6 +134,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // checkSettingsLevel returns an error if the flags change settings that some managers may not know.
 func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) error {
+	if changesAddresses(c) {
+		return conn.NeedFeatureLevel(ctx, api, "a floating address", featurelevel.Fifth)
+	}
 	if old.GetDrainDeadline() != spec.GetDrainDeadline() {
 		return conn.NeedFeatureLevel(ctx, api, "--drain-deadline", featurelevel.Fourth)
 	}
