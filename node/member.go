@@ -160,6 +160,7 @@ func (mem *member) run(ctx context.Context) error {
 	g.Go(func() error { return mem.mover.Run(agentCtx) })
 	g.Go(func() error { return mem.identities.Run(agentCtx) })
 	if mem.node.cfg.Environment == nil {
+		_ = mem.network.Floating().Report() // or the first description could cost a holder its rank; Run logs the error
 		g.Go(func() error { return mem.network.Run(agentCtx) })
 		g.Go(func() error {
 			reportNetworkFault(ctx, router.Fault, mem.agent.SetNetworkFault, mem.node.cfg.Log)

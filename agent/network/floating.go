@@ -1,7 +1,6 @@
 package network
 
 import (
-	"context"
 	"maps"
 	"net/netip"
 	"slices"
@@ -13,12 +12,6 @@ import (
 // Floating returns the Keeper of the host's floating addresses. Run runs it.
 func (m *Manager) Floating() *floating.Keeper { return m.floating }
 
-func (m *Manager) keepFloating(ctx context.Context) {
-	if m.HasRouter() {
-		m.floating.Adopt()
-	}
-	m.floating.Run(ctx)
-}
 
 // removeFloating deletes the floating addresses. A daemon without a router has none.
 func (m *Manager) removeFloating() error {

@@ -135,6 +135,24 @@ func (k *Keeper) current() (inputs, Status) {
 	return k.inputs, k.status
 }
 
+// inputsFor returns the inputs, and hides the addresses of another daemon in h.
+func (k *Keeper) inputsFor(h *host) inputs {
+	in, _ := k.current()
+	if !in.owns {
+		clear(h.held)
+	}
+	return in
+}
+
+// Report passes the status to OnStatus at once. Call it before Run.
+func (k *Keeper) Report() error {
+	return withHost(k.cfg.Namespace, func(h *host) error {
+		k.inputsFor(h)
+		k.report(h.status())
+		return nil
+	})
+}
+
 // Run keeps the addresses until ctx ends. It leaves them in place, for the next daemon.
 func (k *Keeper) Run(ctx context.Context) {
 	for {
@@ -165,10 +183,7 @@ func (k *Keeper) run(ctx context.Context) error {
 	all := candidacies{}
 	defer all.keep(nil)
 	for err = h.read(); err == nil; {
-		in, _ := k.current()
-		if !in.owns {
-			clear(h.held)
-		}
+		in := k.inputsFor(h)
 		if err := k.releaseUnranked(ctx, h, in.ranks); err != nil {
 			return err
 		}

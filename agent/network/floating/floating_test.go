@@ -130,7 +130,13 @@ func TestAddressesStayUntilTheirOwnDaemonDecides(t *testing.T) {
 	_, holder, standby := newPair(t)
 	holder.stop()
 	start(t, holder.kernel, noCandidate).await(nil) // the daemon of another swarm
-	next := start(t, holder.kernel, (*Keeper).Adopt)
+	next := start(t, holder.kernel, func(k *Keeper) {
+		k.Adopt()
+		must(t, k.Report())
+		if got := k.status.Held; !slices.Equal(got, addresses) {
+			t.Errorf("the first status has %v, want %v", got, addresses)
+		}
+	})
 	next.await(addresses)
 	noCandidate(next.Keeper)
 	standby.await(addresses)
