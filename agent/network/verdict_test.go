@@ -31,22 +31,22 @@ func newTrap(t *testing.T) *trap {
 	return &trap{t: t, caught: make(chan none), released: make(chan none)}
 }
 
-func (p *trap) arm() { p.armed.Store(true) }
+func (tr *trap) arm() { tr.armed.Store(true) }
 
-func (p *trap) pass() {
-	if p.armed.Swap(false) {
-		close(p.caught)
+func (tr *trap) pass() {
+	if tr.armed.Swap(false) {
+		close(tr.caught)
 		select {
-		case <-p.released:
-		case <-p.t.Context().Done():
+		case <-tr.released:
+		case <-tr.t.Context().Done():
 		}
 	}
 }
 
 // Write passes the trap for the log record with which a comparison begins.
-func (p *trap) Write(record []byte) (int, error) {
+func (tr *trap) Write(record []byte) (int, error) {
 	if strings.Contains(string(record), "comparing all objects") {
-		p.pass()
+		tr.pass()
 	}
 	return len(record), nil
 }
