@@ -20,14 +20,15 @@ func TestAFloatingAddressOffersOnlyThePublishedPorts(t *testing.T) {
 	}
 	s.Must(manager, "ctl team create --allow network=shop bank")
 	s.Must(manager, create+"--name bank_app --mode global --network shop --userns private --limit-memory 64M alpine sleep 1d")
-	for _, service := range []string{"web", "bank_app"} {
-		for _, host := range []string{manager, worker} {
-			s.step("to a container of "+service+" on "+host, func(s *swarm) {
-				task := s.Must(manager, "ctl service ps -q --no-trunc --filter desired-state=running --filter node="+host+" "+service)
-				s.offersOnlyPublishedPorts(s.Hosts[host].MachinePath("/run/skep/netns/" + strings.TrimSpace(task)))
-			})
+	for service, hosts := range map[string][]string{"web": {manager, worker}, "bank_app": {worker}} { // teams do not run on managers
+		for _, host := range hosts {
+			s.step("to a container of "+service+" on "+host, func(s *swarm) { s.offersOnlyPublishedPorts(s.container(service, host)) })
 		}
 	}
+	s.step("to a container of a team on the holder", func(s *swarm) {
+		s.moveTo(worker)
+		s.offersOnlyPublishedPorts(s.container("bank_app", worker))
+	})
 	s.step("the address of another machine is refused", refuseTakenAddress)
 	s.step("an address outside the subnets needs announce=false", serveRoutedAddress)
 	s.step("a removed address is gone", func(s *swarm) {
@@ -38,6 +39,13 @@ func TestAFloatingAddressOffersOnlyThePublishedPorts(t *testing.T) {
 			s.Until(name, fmt.Sprintf("{ nft list ruleset; ip route show table all; } | grep -wF -e %s -e %s", s.addresses[0], s.addresses[1]), "")
 		}
 	})
+}
+
+// container returns the network namespace of a service's task on a host.
+func (s *swarm) container(service, host string) string {
+	s.Helper()
+	task := s.Must(manager, "ctl service ps -q --no-trunc --filter desired-state=running --filter node="+host+" "+service)
+	return s.Hosts[host].MachinePath("/run/skep/netns/" + strings.TrimSpace(task))
 }
 
 func (s *swarm) offersOnlyPublishedPorts(namespace string) {
