@@ -54,20 +54,11 @@ func TestAFloatingAddressNeedsNoServiceAndLeavesNothingBehind(t *testing.T) {
 	w := newWire(t)
 	h, s := w.host(1), networktest.NewSwarm("10.99.0.11")
 	s.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": {1}}
-	expectAddresses := func(want int) {
-		networktest.Eventually(t, func() error {
-			all, err := h.kernel.AddrList(nil, netlink.FAMILY_ALL)
-			if all = slices.DeleteFunc(all, func(a netlink.Addr) bool { return !floating.IsFloating(a) }); len(all) != want {
-				return fmt.Errorf("the host has %v, want %d floating addresses", all, want)
-			}
-			return err
-		})
-	}
 	h.set(s, 1)
-	expectAddresses(2)
+	h.awaitFloating(2)
 	s.Floating = nil
 	h.set(s, 2)
-	expectAddresses(0)
+	h.awaitFloating(0)
 	networktest.Eventually(t, h.isUntouched)
 }
 
@@ -97,4 +88,39 @@ func TestANodeIsIsolatedIfItsOwnDataPathIsTheLikelyFault(t *testing.T) {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
+}
+
+func TestEarlyUDPClientsOfAFloatingAddressGetAnswers(t *testing.T) {
+	p := newPublication(t)
+	p.only(t, p.t2)
+	serveUDP(t, p.c2)
+	beforeAddress := udpClientIn(t, p.h1.kernel, "10.99.0.100:5353")
+	answersSoon(t, beforeAddress, "")
+	p.Floating = map[string][]uint32{"10.99.0.100": {1}}
+	p.set()
+	t.Run("before the address", func(t *testing.T) { answersSoon(t, beforeAddress, "c2") })
+
+	p.h3.applied()
+	beforePort := udpClientIn(t, p.h3.kernel, "10.99.0.100:5454")
+	answersSoon(t, beforePort, "")
+	networktest.Publish(p.Services[0], networktest.UDP, 5454, 53)
+	p.set()
+	answersSoon(t, beforePort, "c2")
+	p.h3.applied()
+	p.Floating["10.99.0.100"] = []uint32{3}
+	p.set()
+	p.h3.awaitFloating(1)
+	t.Run("before the port, on the next holder", func(t *testing.T) { answersSoon(t, beforePort, "c2") })
+}
+
+// awaitFloating waits until the host has a number of floating addresses.
+func (h *host) awaitFloating(want int) {
+	h.t.Helper()
+	networktest.Eventually(h.t, func() error {
+		all, err := h.kernel.AddrList(nil, netlink.FAMILY_ALL)
+		if all = slices.DeleteFunc(all, func(a netlink.Addr) bool { return !floating.IsFloating(a) }); len(all) != want {
+			return fmt.Errorf("the host has %v, want %d floating addresses", all, want)
+		}
+		return err
+	})
 }

@@ -87,7 +87,7 @@ func (r *Router) cleanUp() error {
 func (r *Router) cleanUpAll(host, router *kernel, want plan.Objects, u plan.Underlay, gone map[netip.Addr]none) error {
 	r.cleanups = nil // those of Avoid, which want includes
 	err := r.beside(func() error {
-		return errors.Join(router.deleteUnanswered(want.Silent), r.deleteRouterFlows(router, want.Ready, gone),
+		return errors.Join(router.deleteUnanswered(want.Silent), r.deleteRouterFlows(router, want.Ready, gone), r.deleteFloatingFlows(host, want),
 			r.deletePortFlows(host, router, want.UDPPorts), r.deleteUntranslated(host, router, want), host.deleteLoopbackFlows(u.Listeners))
 	})
 	if err != nil {

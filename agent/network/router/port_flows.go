@@ -24,11 +24,23 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 		errs = append(errs, router.deleteFlows(toFormerBackend(ports)))
 	}
 	if unknown || !haveSameNumbers(old, ports) {
-		errs = append(errs, host.deleteHostFlows(old, ports))
+		errs = append(errs, host.deleteHostFlows(r.floating, old, ports))
 	}
 	err := errors.Join(errs...)
 	if err == nil {
 		r.udpPorts = ports
+	}
+	return err
+}
+
+// deleteFloatingFlows deletes the UDP flows to published ports that began before their address was a floating one.
+func (r *Router) deleteFloatingFlows(host *kernel, want plan.Objects) error {
+	if slices.Equal(r.floating, want.Floating) {
+		return nil
+	}
+	err := host.deleteHostFlows(want.Floating, nil, want.UDPPorts)
+	if err == nil {
+		r.floating = want.Floating
 	}
 	return err
 }
@@ -73,8 +85,8 @@ func toFormerBackend(ports plan.UDPPorts) flowFilter {
 }
 
 // deleteHostFlows deletes the flows of outdatedOnHost.
-func (k *kernel) deleteHostFlows(old, next plan.UDPPorts) error {
-	local, err := k.localAddresses()
+func (k *kernel) deleteHostFlows(floating []netip.Addr, old, next plan.UDPPorts) error {
+	local, err := k.localAddresses(floating)
 	if err != nil {
 		return err
 	}
@@ -102,10 +114,10 @@ func outdatedOnHost(local hostAddresses, old, next plan.UDPPorts) flowFilter {
 	}
 }
 
-// hostAddresses contains the addresses of the host's links, as ipv4Of returns them.
+// hostAddresses contains the addresses of the host's links, as ipv4Of returns them, and all floating addresses.
 type hostAddresses map[netip.Addr]none
 
-func (k *kernel) localAddresses() (hostAddresses, error) {
+func (k *kernel) localAddresses(floating []netip.Addr) (hostAddresses, error) {
 	all, err := netns.List(func() ([]netlink.Addr, error) { return k.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list the host's addresses: %w", err)
@@ -113,6 +125,9 @@ func (k *kernel) localAddresses() (hostAddresses, error) {
 	local := hostAddresses{}
 	for _, a := range all {
 		local[ipv4Of(a.IP)] = none{}
+	}
+	for _, a := range floating {
+		local[a] = none{}
 	}
 	return local, nil
 }

@@ -87,6 +87,8 @@ type Router struct {
 	// flows were deleted; nil: unknown.
 	ready    map[netip.Addr]none
 	udpPorts plan.UDPPorts
+	// floating contains the floating addresses for which they were deleted.
+	floating []netip.Addr
 	// local contains the addresses of this node's containers at the last update that succeeded.
 	local map[netip.Addr]none
 	// last is what the kernel's objects match; nil: unknown.
@@ -234,7 +236,7 @@ func (r *Router) Remove(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
 	}
-	if err := host.deleteHostFlows(nil, nil); err != nil {
+	if err := host.deleteHostFlows(nil, nil, nil); err != nil {
 		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "UDP clients of former ports may not reach this host until they pause", slog.Any("err", err))
 	}
 	link, err := host.FindLink(plan.HostLink)

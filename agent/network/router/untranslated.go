@@ -21,7 +21,7 @@ func (r *Router) deleteUntranslated(host, router *kernel, want plan.Objects) err
 			return router.deleteFlowsWithout(seenReply|sourceNAT, translatedByRouter(want))
 		}),
 		r.hostFirewall.AfterReload(func() error {
-			local, err := host.localAddresses()
+			local, err := host.localAddresses(want.Floating)
 			if err != nil {
 				return err
 			}
