@@ -124,3 +124,14 @@ func (h *host) awaitFloating(want int) {
 		return err
 	})
 }
+
+func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T) {
+	p := newPublication(t)
+	serveOn(t, p.h1.kernel, "other", "10.99.0.11:99")
+	const likeDocker = `table ip other { chain in { type nat hook prerouting priority dstnat;
+		fib daddr type local tcp dport 2377 dnat to 10.99.0.11:99; }; }`
+	must(t, p.h1.kernel.Do(func() error { return networktest.Nft(t.Context(), likeDocker) }))
+	p.Floating = map[string][]uint32{"10.99.0.100": {1}}
+	p.set()
+	expectOnlyPublished(t, p.w.Outside, "10.99.0.100")
+}
