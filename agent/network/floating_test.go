@@ -135,3 +135,21 @@ func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T)
 	p.set()
 	expectOnlyPublished(t, p.w.Outside, "10.99.0.100")
 }
+
+func TestAnOldCopyNeitherReleasesAFloatingAddressNorTakesOneWithoutRules(t *testing.T) {
+	p := newPublication(t)
+	p.Floating = map[string][]uint32{"10.99.0.101": {1}, "fd99::100": {2, 3, 1}}
+	old := p.StateOf(1)
+	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": nil}
+	p.set()
+	p.h1.awaitFloating(1)
+	p.h1.stop()
+	p.h1.start()
+	p.h1.manager.Restore(old, 0)
+	expectOnlyPublished(t, p.w.Outside, "fd99::100") // with its rank, this takeover would be the later one
+	expectOnlyPublished(t, p.w.Outside, "10.99.0.100")
+	p.h1.awaitFloating(2)
+	p.h1.manager.SetState(old, p.index+1)
+	expectOnlyPublished(t, p.w.Outside, "10.99.0.101")
+	p.h1.awaitFloating(2)
+}

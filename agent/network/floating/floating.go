@@ -60,7 +60,8 @@ type Keeper struct {
 // inputs has the values of the setters.
 type inputs struct {
 	ranks             map[netip.Addr]int // nil: unknown
-	served            []netip.Addr
+	served            []netip.Addr       // nil: unknown
+	copied            bool               // the ranks can be older than the addresses of the host
 	isolated, retired bool
 	// owns is false while the floating addresses of the host can be those of another daemon. Only one daemon has rules.
 	owns bool
@@ -71,7 +72,12 @@ func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, wake: make(chan struct{}
 
 // SetRanks sets the node's place among the candidates of each address, from 1. The node gives up all addresses without a rank.
 // Until the first call, those of a former daemon stay.
-func (k *Keeper) SetRanks(ranks map[netip.Addr]int) {
+func (k *Keeper) SetRanks(ranks map[netip.Addr]int) { k.setRanks(ranks, false) }
+
+// RestoreRanks is SetRanks for ranks that can be outdated. The node also keeps the other addresses that it holds and serves.
+func (k *Keeper) RestoreRanks(ranks map[netip.Addr]int) { k.setRanks(ranks, true) }
+
+func (k *Keeper) setRanks(ranks map[netip.Addr]int, copied bool) {
 	own := map[netip.Addr]int{}
 	for a, rank := range ranks {
 		if rank > 0 {
@@ -80,10 +86,10 @@ func (k *Keeper) SetRanks(ranks map[netip.Addr]int) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.inputs.retired || k.inputs.ranks != nil && maps.Equal(own, k.inputs.ranks) {
+	if k.inputs.retired || k.inputs.ranks != nil && copied == k.inputs.copied && maps.Equal(own, k.inputs.ranks) {
 		return
 	}
-	k.inputs.ranks = own
+	k.inputs.ranks, k.inputs.copied = own, copied
 	wait.Notify(k.wake)
 }
 
@@ -91,7 +97,7 @@ func (k *Keeper) SetRanks(ranks map[netip.Addr]int) {
 func (k *Keeper) SetServed(addresses []netip.Addr) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.inputs.served, k.inputs.owns = addresses, k.inputs.owns || len(addresses) > 0
+	k.inputs.served, k.inputs.owns = append([]netip.Addr{}, addresses...), k.inputs.owns || len(addresses) > 0
 }
 
 // Adopt makes the Keeper responsible for the addresses that a former daemon has left. Call it before Run.
@@ -140,6 +146,14 @@ func (k *Keeper) inputsFor(h *host) inputs {
 	in, _ := k.current()
 	if !in.owns {
 		clear(h.held)
+	}
+	if in.copied && !in.retired {
+		in.ranks = maps.Clone(in.ranks)
+		for a := range h.held {
+			if in.served == nil || slices.Contains(in.served, a) {
+				in.ranks[a] = 1 // as the managers rank a holder
+			}
+		}
 	}
 	return in
 }
