@@ -12,14 +12,6 @@ import (
 // Floating returns the Keeper of the host's floating addresses. Run runs it.
 func (m *Manager) Floating() *floating.Keeper { return m.floating }
 
-func (m *Manager) setRanks(s *state.State, copied bool) {
-	if copied {
-		m.floating.RestoreRanks(s.Floating)
-	} else {
-		m.floating.SetRanks(s.Floating)
-	}
-}
-
 // removeFloating deletes the floating addresses. A daemon without a router has none.
 func (m *Manager) removeFloating() error {
 	if !m.HasRouter() {

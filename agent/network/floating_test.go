@@ -136,9 +136,9 @@ func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T)
 	expectOnlyPublished(t, p.w.Outside, "10.99.0.100")
 }
 
-func TestAnOldCopyNeitherReleasesAFloatingAddressNorTakesOneWithoutRules(t *testing.T) {
+func TestAnOldCopyTakesNoFloatingAddressWithoutRules(t *testing.T) {
 	p := newPublication(t)
-	p.Floating = map[string][]uint32{"10.99.0.101": {1}, "fd99::100": {2, 3, 1}}
+	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "10.99.0.101": {1}, "fd99::100": {2, 3, 1}}
 	old := p.StateOf(1)
 	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": nil}
 	p.set()
@@ -151,5 +151,5 @@ func TestAnOldCopyNeitherReleasesAFloatingAddressNorTakesOneWithoutRules(t *test
 	p.h1.awaitFloating(2)
 	p.h1.manager.SetState(old, p.index+1)
 	expectOnlyPublished(t, p.w.Outside, "10.99.0.101")
-	p.h1.awaitFloating(2)
+	p.h1.awaitFloating(3)
 }

@@ -3,7 +3,10 @@ package worker
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -11,7 +14,8 @@ import (
 )
 
 // networksDelay is the time between a change of the network state and the write to the journal.
-// The write contains all changes in that time.
+// The write contains all changes in that time. A change of the floating addresses ends the delay,
+// because a restarted daemon takes and releases them according to the copy.
 const networksDelay = 5 * time.Second
 
 // nodeNetworks is the network state of the node. The journal has a copy for a start without a
@@ -27,12 +31,20 @@ type nodeNetworks struct {
 // the same message.
 func (w *Worker) applyNetworks(n nodeNetworks) {
 	w.mu.Lock()
+	old := w.networks.state
 	w.networks = n
 	w.mu.Unlock()
 	if w.cfg.OnNetworks != nil {
 		w.cfg.OnNetworks(n.state, n.index)
 	}
+	if !slices.EqualFunc(floatingOf(old), floatingOf(n.state), func(a, b *dispatchv1.FloatingAddress) bool { return proto.Equal(a, b) }) {
+		notify(w.floatingChanged)
+	}
 	notify(w.networksChanged)
+}
+
+func floatingOf(s *dispatchv1.NetworkState) []*dispatchv1.FloatingAddress {
+	return s.GetDataPath().GetFloatingAddresses()
 }
 
 // restoreNetworks sets the network state from the journal's copy, after the tasks. It ignores a copy
@@ -57,7 +69,11 @@ func (w *Worker) journalNetworks(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-w.networksChanged:
-			sleep(ctx, networksDelay)
+			select {
+			case <-ctx.Done():
+			case <-w.floatingChanged:
+			case <-time.After(networksDelay):
+			}
 		}
 		b := w.queueNetworks(ctx)
 		if ctx.Err() == nil { // otherwise closing the journal writes the queue
@@ -85,5 +101,5 @@ func (w *Worker) queueNetworks(ctx context.Context) *batch {
 
 // hasNetworks reports whether a node with the state has a network, a published port or a floating address.
 func hasNetworks(s *dispatchv1.NetworkState) bool {
-	return len(s.GetNetworks())+len(s.GetServices())+len(s.GetDataPath().GetFloatingAddresses()) > 0
+	return len(s.GetNetworks())+len(s.GetServices())+len(floatingOf(s)) > 0
 }

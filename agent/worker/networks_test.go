@@ -122,3 +122,17 @@ func TestTheJournalHasACopyOfThePublishedPortsOfANodeWithoutNetworks(t *testing.
 		f.wantNetworks("after a restart", ports, 5, 1)
 	})
 }
+
+func TestTheJournalGetsEachRankOfAFloatingAddressAtOnce(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		for rank := range uint32(3) {
+			path := &dispatchv1.DataPath{FloatingAddresses: []*dispatchv1.FloatingAddress{{Address: "192.0.2.10", Rank: rank}}}
+			state, index := &dispatchv1.NetworkState{DataPath: path}, uint64(5+rank)
+			f.applyNetworks(f.complete(index), state)
+			time.Sleep(networksDelay / 50)
+			f.crash()
+			f.start()
+			f.wantNetworks("after a crash", state, index, 1)
+		}
+	})
+}

@@ -60,8 +60,7 @@ type Keeper struct {
 // inputs has the values of the setters.
 type inputs struct {
 	ranks             map[netip.Addr]int // nil: unknown
-	served            []netip.Addr       // nil: unknown
-	copied            bool               // the ranks can be older than the addresses of the host
+	served            []netip.Addr
 	isolated, retired bool
 	// owns is false while the floating addresses of the host can be those of another daemon. Only one daemon has rules.
 	owns bool
@@ -72,12 +71,7 @@ func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, wake: make(chan struct{}
 
 // SetRanks sets the node's place among the candidates of each address, from 1. The node gives up all addresses without a rank.
 // Until the first call, those of a former daemon stay.
-func (k *Keeper) SetRanks(ranks map[netip.Addr]int) { k.setRanks(ranks, false) }
-
-// RestoreRanks is SetRanks for ranks that can be outdated. The node also keeps the other addresses that it holds and serves.
-func (k *Keeper) RestoreRanks(ranks map[netip.Addr]int) { k.setRanks(ranks, true) }
-
-func (k *Keeper) setRanks(ranks map[netip.Addr]int, copied bool) {
+func (k *Keeper) SetRanks(ranks map[netip.Addr]int) {
 	own := map[netip.Addr]int{}
 	for a, rank := range ranks {
 		if rank > 0 {
@@ -86,10 +80,10 @@ func (k *Keeper) setRanks(ranks map[netip.Addr]int, copied bool) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.inputs.retired || k.inputs.ranks != nil && copied == k.inputs.copied && maps.Equal(own, k.inputs.ranks) {
+	if k.inputs.retired || k.inputs.ranks != nil && maps.Equal(own, k.inputs.ranks) {
 		return
 	}
-	k.inputs.ranks, k.inputs.copied = own, copied
+	k.inputs.ranks = own
 	wait.Notify(k.wake)
 }
 
@@ -97,7 +91,7 @@ func (k *Keeper) setRanks(ranks map[netip.Addr]int, copied bool) {
 func (k *Keeper) SetServed(addresses []netip.Addr) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.inputs.served, k.inputs.owns = append([]netip.Addr{}, addresses...), k.inputs.owns || len(addresses) > 0
+	k.inputs.served, k.inputs.owns = addresses, k.inputs.owns || len(addresses) > 0
 }
 
 // Adopt makes the Keeper responsible for the addresses that a former daemon has left. Call it before Run.
@@ -146,14 +140,6 @@ func (k *Keeper) inputsFor(h *host) inputs {
 	in, _ := k.current()
 	if !in.owns {
 		clear(h.held)
-	}
-	if in.copied && !in.retired {
-		in.ranks = maps.Clone(in.ranks)
-		for a := range h.held {
-			if in.served == nil || slices.Contains(in.served, a) {
-				in.ranks[a] = 1 // as the managers rank a holder
-			}
-		}
 	}
 	return in
 }
