@@ -20,22 +20,25 @@ const (
 	// announcements is the number of rounds in which a new holder announces the address. It repeats that at each renewal.
 	announcements = 4
 	renewalRounds = 40
-	// distrustRounds is the time after its isolation in which a holder yields first. It has probably just missed the real holder's answers.
-	distrustRounds = 40
+	// A holder that may just have missed the answers of the real one yields first: for isolationRounds after its isolation, and for
+	// blindRounds if it has never had an answer. A switch with STP blocks a new link for up to 50 s.
+	isolationRounds, blindRounds = 40, 240
 )
 
-// A holder yields when a rival has answered in this number of rounds. Of two nodes, only one reaches its limit. The highest limit is
-// for a machine that never yields.
-const yieldAfterIsolation, yieldToLower, yieldToHigher = 1, 4, 12
+// A holder yields when a rival has answered in this number of rounds. If two nodes yield at once, their ranks decide.
+// The highest limit is for a machine that never yields.
+const yieldInDoubt, yieldToLower, yieldToHigher = 1, 4, 12
 
 // A claim decides when a candidate takes and releases an address. It counts requests and rounds, not time, so an overloaded node
 // is late but not wrong. The zero value is ready to use.
 type claim struct {
-	unanswered  int // requests since the last answer
-	unannounced int // announcements still to send
-	renewIn     int // rounds
-	contested   int // rounds in which a rival has answered
-	distrusted  int // rounds
+	unanswered  int  // requests since the last answer
+	unannounced int  // announcements still to send
+	renewIn     int  // rounds
+	contested   int  // rounds in which a rival has answered
+	isolated    int  // the rest of isolationRounds
+	blind       int  // the rest of blindRounds
+	answered    bool // another machine has had the address since the link came up
 }
 
 // An observation is the input of a step.
@@ -56,10 +59,11 @@ type action struct {
 }
 
 func (c *claim) step(o observation) action {
-	newlyIsolated := o.isolated && c.distrusted == 0
-	if c.distrusted = max(0, c.distrusted-1); o.isolated {
-		c.distrusted, o.rank = distrustRounds, o.rank+isolatedRanks
+	newlyIsolated := o.isolated && c.isolated == 0
+	if c.isolated = max(0, c.isolated-1); o.isolated {
+		c.isolated, o.rank = isolationRounds, o.rank+isolatedRanks
 	}
+	c.blind, c.answered = max(0, c.blind-1), c.answered || len(o.answers) > 0
 	switch {
 	case !o.held:
 		return c.standBy(o)
@@ -82,7 +86,10 @@ func (c *claim) standBy(o observation) action {
 		c.unanswered += burst
 		return action{requests: burst, pause: retryPause}
 	}
-	c.unannounced, c.renewIn, c.contested = announcements, 0, 0
+	c.unannounced, c.renewIn, c.contested, c.blind = announcements, 0, 0, 0
+	if !c.answered {
+		c.blind = blindRounds
+	}
 	return c.hold(o)
 }
 
@@ -105,8 +112,8 @@ func (c *claim) contest(o observation) action {
 	rival := slices.MinFunc(o.answers, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	limit := yieldToHigher
 	switch {
-	case c.distrusted > 0:
-		limit = yieldAfterIsolation
+	case c.isolated > 0, c.blind > 0:
+		limit = yieldInDoubt
 	case bytes.Compare(rival, o.own) < 0:
 		limit = yieldToLower
 	}

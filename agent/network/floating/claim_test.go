@@ -193,3 +193,15 @@ func TestANodeWithoutRulesTakesNoAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAddressDoesNotMoveToANodeWhoseNewLinkWasBlocked(t *testing.T) {
+	simulate(t, func(s *simulation, holder *simulatedNode) {
+		n := s.nodes[0]
+		n.claim, n.answers, n.cut = claim{}, nil, true
+		s.run(50 * time.Second)
+		n.cut = false
+		if s.run(2 * time.Second); s.expect(t, 1) != holder {
+			t.Error("the address has moved")
+		}
+	})
+}

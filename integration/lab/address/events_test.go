@@ -3,8 +3,10 @@
 package address
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -127,16 +129,19 @@ func TestAnAddressExpiresWhileItsDaemonStaysAway(t *testing.T) {
 	})
 }
 
-func TestTheLowerHardwareAddressWinsAfterASplit(t *testing.T) {
+func TestOneHolderStaysAndAnnouncesAfterASplit(t *testing.T) {
 	withAndWithoutQuorum(t, func(s *swarm) {
 		s.check(s.Lab.Partition(s.Ctx, s.Hosts[worker], s.Hosts[spare], lab.Both))
 		s.await(s.heldBy(worker, spare))
 		s.await(s.answersIn(s.namespace(laptop)))
 		s.check(s.Lab.Heal(s.Ctx))
-		s.await(s.heldBy(worker))
-		for _, a := range s.addresses { // the laptop sends nothing, so only an announcement changes its entry
-			s.Until(laptop, "ip neighbour show "+a.String(), s.Hosts[worker].HardwareAddress())
-		}
+		s.await(func(a netip.Addr) error { // the laptop sends nothing, so only an announcement changes its entry
+			holders, entry := s.holders(a), s.Must(laptop, "ip neighbour show "+a.String())
+			if len(holders) != 1 || !strings.Contains(entry, s.Hosts[holders[0]].HardwareAddress()) {
+				return fmt.Errorf("the holders are %v, and the laptop has %q; want one, and its hardware address", holders, entry)
+			}
+			return nil
+		})
 		s.await(s.servedBy(nodes...))
 	})
 }

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// The hosts, in the order of their hardware addresses. The laptop is no node.
+	// The laptop is no node.
 	manager, worker, spare, laptop = "dev01", "dev02", "dev03", "laptop"
 
 	webPort = 8080
