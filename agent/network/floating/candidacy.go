@@ -93,7 +93,7 @@ func (c *candidacy) connect(h *host) error {
 func (c *candidacy) perform(h *host, a action) (err error) {
 	switch {
 	case a.hold:
-		err = h.hold(c.address, c.socket.link)
+		err = h.hold(c.address, c.socket.link.index, lifetime)
 	case a.release != "":
 		err = h.release(c.address)
 	}

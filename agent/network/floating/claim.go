@@ -19,7 +19,7 @@ const (
 	isolatedRanks = 12
 	// announcements is the number of rounds in which a new holder announces the address. It repeats that at each renewal.
 	announcements = 4
-	renewalRounds = 40
+	renewalRounds = 20
 	// A holder that may just have missed the answers of the real one yields first: for isolationRounds after its isolation, and for
 	// blindRounds if it has never had an answer. A switch with STP blocks a new link for up to 50 s.
 	isolationRounds, blindRounds = 40, 240

@@ -115,12 +115,12 @@ func TestPacketLossCausesNoTakeover(t *testing.T) {
 	})
 }
 
-func TestAnAddressOutlivesItsDaemonByAMinute(t *testing.T) {
+func TestAnAddressLeavesAHungDaemonAfterTwentySeconds(t *testing.T) {
 	simulate(t, func(s *simulation, holder *simulatedNode) {
 		holder.stopped = true
-		s.run(50 * time.Second)
+		s.run(15 * time.Second)
 		s.expect(t, 0)
-		s.run(11 * time.Second)
+		s.run(6 * time.Second)
 		s.expect(t, 1)
 		holder.stopped = false
 		s.run(10 * time.Second)

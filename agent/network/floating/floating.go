@@ -6,7 +6,7 @@
 // The managers rank the candidates. Package plan has the rules with which every node serves the addresses, so two holders are harmless.
 //
 // Invariants:
-//   - A node holds an address exactly while its kernel has it. The kernel deletes it a minute after the last renewal.
+//   - A node holds an address exactly while its kernel has it. The kernel deletes it when the renewals end.
 //   - The addresses that other programs have added never change.
 package floating
 
@@ -155,12 +155,10 @@ func (k *Keeper) Report() error {
 
 // Run keeps the addresses until ctx ends. It leaves them in place, for the next daemon.
 func (k *Keeper) Run(ctx context.Context) {
-	for {
-		err := k.run(ctx)
-		if ctx.Err() != nil {
-			return
+	for ctx.Err() == nil {
+		if err := k.run(ctx); err != nil {
+			k.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot keep floating addresses, will retry", slog.Any("err", err))
 		}
-		k.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot keep floating addresses, will retry", slog.Any("err", err))
 		wait.Sleep(ctx, retryDelay)
 	}
 }
@@ -191,11 +189,22 @@ func (k *Keeper) run(ctx context.Context) error {
 		k.report(h.status())
 		select {
 		case <-ctx.Done():
-			return nil
+			return k.leaveToSuccessor(h)
 		case <-changed:
 			err = h.read()
 		case <-k.wake:
 		case <-due:
+		}
+	}
+	return err
+}
+
+// leaveToSuccessor renews the addresses for the time of a restart.
+func (k *Keeper) leaveToSuccessor(h *host) error {
+	err := h.read() // they can have expired
+	for a := range k.inputsFor(h).ranks {
+		if index, isHeld := h.held[a]; isHeld {
+			err = errors.Join(err, h.hold(a, index, restartLifetime))
 		}
 	}
 	return err

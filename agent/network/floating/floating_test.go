@@ -129,6 +129,11 @@ func TestAHandOverIsFinal(t *testing.T) {
 func TestAddressesStayUntilTheirOwnDaemonDecides(t *testing.T) {
 	_, holder, standby := newPair(t)
 	holder.stop()
+	all, err := holder.kernel.AddrList(holder.link, netlink.FAMILY_ALL)
+	must(t, err)
+	if slices.ContainsFunc(all, func(a netlink.Addr) bool { return IsFloating(a) && a.ValidLft <= lifetime }) {
+		t.Error("the daemon has not renewed the addresses for its restart")
+	}
 	start(t, holder.kernel, noCandidate).await(nil) // the daemon of another swarm
 	next := start(t, holder.kernel, func(k *Keeper) {
 		k.Adopt()

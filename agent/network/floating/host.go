@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// lifetime is the number of seconds for which an address outlives its daemon.
-	lifetime = 60
+	// lifetime is the number of seconds after a renewal at which the kernel deletes an address. It limits the outage on a host whose
+	// processes hang. A daemon that stops gives its successor restartLifetime.
+	lifetime, restartLifetime = 20, 60
 	// maxSubnets limits Status.Subnets, because every manager stores it. Of more subnets, it contains the lowest ones.
 	maxSubnets = 64
 )
@@ -129,7 +130,7 @@ func prefixOf(a netlink.Addr) netip.Prefix {
 // kernelAddress returns a floating address for the kernel. Without a subnet and a preferred lifetime, it is never the source of the
 // host's connections to other machines.
 func kernelAddress(a netip.Addr) *netlink.Addr {
-	out := &netlink.Addr{IPNet: netns.IPNet(netip.PrefixFrom(a, a.BitLen())), Flags: unix.IFA_F_NOPREFIXROUTE, ValidLft: lifetime}
+	out := &netlink.Addr{IPNet: netns.IPNet(netip.PrefixFrom(a, a.BitLen())), Flags: unix.IFA_F_NOPREFIXROUTE}
 	if a.Is6() {
 		out.Flags |= unix.IFA_F_NODAD // the requests before the takeover have done that
 	}
@@ -140,7 +141,7 @@ func kernelAddress(a netip.Addr) *netlink.Addr {
 func IsFloating(a netlink.Addr) bool {
 	p := prefixOf(a)
 	flags := kernelAddress(p.Addr()).Flags | unix.IFA_F_DEPRECATED
-	return p.IsSingleIP() && a.Flags&(flags|unix.IFA_F_PERMANENT) == flags && a.ValidLft <= lifetime
+	return p.IsSingleIP() && a.Flags&(flags|unix.IFA_F_PERMANENT) == flags && a.ValidLft <= restartLifetime
 }
 
 func (h *host) status() Status {
@@ -171,12 +172,14 @@ func (h *host) withoutOwn(senders []net.HardwareAddr) []net.HardwareAddr {
 	})
 }
 
-// hold adds or renews an address.
-func (h *host) hold(a netip.Addr, l link) error {
-	if err := h.AddrReplace(linkAt(l.index), kernelAddress(a)); err != nil {
-		return fmt.Errorf("add floating address %s to link %s: %w", a, l.name, err)
+// hold adds or renews an address on the link with an index.
+func (h *host) hold(a netip.Addr, index, seconds int) error {
+	address := kernelAddress(a)
+	address.ValidLft = seconds
+	if err := h.AddrReplace(linkAt(index), address); err != nil {
+		return fmt.Errorf("add floating address %s: %w", a, err)
 	}
-	h.held[a] = l.index
+	h.held[a] = index
 	return nil
 }
 

@@ -33,7 +33,7 @@ const (
 	create  = "ctl service create -q --update-monitor 1s --stop-grace-period 1s "
 	// server is the end of a command that creates a web server. Its page is the name of its node.
 	server = `--env 'NODE={{.Node.Hostname}}' alpine sh -c 'echo $NODE >/tmp/index.html; exec httpd -f -p "[::]:80" -h /tmp'`
-	// waitLimit is below the minute after which an address expires, so that an expiry cannot pass for a handover.
+	// waitLimit is below the minute after which the address of a stopped daemon expires, so that an expiry cannot pass for a handover.
 	waitLimit, expiryLimit = 30 * time.Second, 2 * time.Minute
 )
 
