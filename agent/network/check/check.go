@@ -38,6 +38,7 @@ func Outdated() *Inspection {
 
 // An Inspection compares a state with the kernel, for one request.
 type Inspection struct {
+	down  []uint32 // numbers of the nodes that are down
 	state *state.State
 	// from is the name of the task that connects to the destination to; empty if the whole node is
 	// checked.
@@ -58,7 +59,7 @@ type Inspection struct {
 func New(s *state.State, attached map[id.ID]bool, req *localv1.CheckNetworkRequest) (*Inspection, error) {
 	named := *s
 	named.NodeNames = req.GetNodeNames()
-	i := &Inspection{state: &named}
+	i := &Inspection{state: &named, down: req.GetDownNodes()}
 	if req.GetFrom() != "" {
 		if err := i.connect(req.GetFrom(), req.GetTo(), attached); err != nil {
 			return nil, err
@@ -125,7 +126,8 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 // Response returns the result for the user.
 func (i *Inspection) Response() *localv1.CheckNetworkResponse {
 	if i.from == "" {
-		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(i.faults), Unchecked: i.uncheckedOfNode()}
+		own := slices.DeleteFunc(slices.Clone(i.faults), func(f fault) bool { return slices.Contains(i.down, uint32(f.node)) })
+		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(own), Unchecked: i.uncheckedOfNode()}
 		if i.state.Self != 0 {
 			out.Encryption, out.Port = encryptionOf(i.state, i.have), uint32(i.state.Port)
 		}

@@ -64,8 +64,12 @@ func sanitizeNetwork(n *localv1.CheckNetworkResponse) {
 func (s *Server) networkCheck(ctx context.Context, snap *store.Snapshot, msg *controlv1.CheckNodeNetworkRequest) (id.ID, *localv1.CheckNetworkRequest, error) {
 	req := &localv1.CheckNetworkRequest{To: msg.GetTo(), NodeNames: map[uint32]string{}}
 	for n := range snap.Nodes() {
-		if n.GetNumber() != 0 {
-			req.NodeNames[n.GetNumber()] = display.NodeName(n)
+		if n.GetNumber() == 0 {
+			continue
+		}
+		req.NodeNames[n.GetNumber()] = display.NodeName(n)
+		if lookup.IsDown(n) {
+			req.DownNodes = append(req.DownNodes, n.GetNumber())
 		}
 	}
 	if (msg.GetFrom() == "") != (msg.GetTo() == "") || (msg.GetFrom() == "") == (msg.GetRef() == "") {

@@ -1049,7 +1049,10 @@ type CheckNetworkRequest struct {
 	To string `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	// Names of the nodes by their numbers, for the faults. Only managers know them, so they
 	// are missing in a request on the daemon's socket.
-	NodeNames     map[uint32]string `protobuf:"bytes,3,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	NodeNames map[uint32]string `protobuf:"bytes,3,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Numbers of the nodes that are down, from a manager. A check of the whole node omits the
+	// faults that concern only one of them.
+	DownNodes     []uint32 `protobuf:"varint,4,rep,packed,name=down_nodes,json=downNodes,proto3" json:"down_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1101,6 +1104,13 @@ func (x *CheckNetworkRequest) GetTo() string {
 func (x *CheckNetworkRequest) GetNodeNames() map[uint32]string {
 	if x != nil {
 		return x.NodeNames
+	}
+	return nil
+}
+
+func (x *CheckNetworkRequest) GetDownNodes() []uint32 {
+	if x != nil {
+		return x.DownNodes
 	}
 	return nil
 }
@@ -2241,12 +2251,14 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\x05image\x18\x03 \x01(\tR\x05image\x12\x18\n" +
 	"\acluster\x18\x04 \x01(\fR\acluster\x12\x12\n" +
 	"\x04node\x18\x05 \x01(\fR\x04node\x12\x18\n" +
-	"\arunning\x18\x06 \x01(\bR\arunning\"\xc9\x01\n" +
+	"\arunning\x18\x06 \x01(\bR\arunning\"\xe8\x01\n" +
 	"\x13CheckNetworkRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12P\n" +
 	"\n" +
-	"node_names\x18\x03 \x03(\v21.skep.local.v1.CheckNetworkRequest.NodeNamesEntryR\tnodeNames\x1a<\n" +
+	"node_names\x18\x03 \x03(\v21.skep.local.v1.CheckNetworkRequest.NodeNamesEntryR\tnodeNames\x12\x1d\n" +
+	"\n" +
+	"down_nodes\x18\x04 \x03(\rR\tdownNodes\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd1\x01\n" +
