@@ -1,6 +1,7 @@
 package summary_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/ui/state"
@@ -20,5 +21,13 @@ func TestAnAnnouncedAddressWithoutAHolderNeedsAttention(t *testing.T) {
 	want := summary.Lines{Level: summary.Attention, First: "No ready node holds the floating address 192.0.2.11.", Second: "Run ctl explain 192.0.2.11."}
 	if got := summary.Swarm(s); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+	swarm.Node("w01").Node.Status.State = modelv1.NodeState_NODE_STATE_DOWN
+	if s, err = state.Read(t.Context(), swarm.List); err != nil {
+		t.Fatal(err)
+	}
+	s.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "192.0.2.11"}}
+	if got := summary.Swarm(s); got.Level != summary.Alert || got.First != want.First || !strings.Contains(got.Second, "w01 is down.") {
+		t.Errorf("got %+v, want an alert with the address before the node", got)
 	}
 }

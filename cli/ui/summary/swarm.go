@@ -46,7 +46,7 @@ type Lines struct {
 // Swarm returns the first two lines about a swarm.
 func Swarm(s *state.Swarm) Lines { return withRotation(withUnheldAddresses(worst(s), s), s) }
 
-// withUnheldAddresses adds the floating addresses that lack a holder. Without a leader, the reports of nodes are out of date.
+// withUnheldAddresses puts the floating addresses that lack a holder first. Without a leader, the reports of nodes are out of date.
 func withUnheldAddresses(l Lines, s *state.Swarm) Lines {
 	unheld := state.Where(s.FloatingAddresses, func(a *modelv1.FloatingAddress) bool {
 		holds := func(n *state.Node) bool { return floatingspec.Holds(n.GetNode(), a.GetAddress()) }
@@ -57,10 +57,11 @@ func withUnheldAddresses(l Lines, s *state.Swarm) Lines {
 	}
 	names := Names(unheld, (*modelv1.FloatingAddress).GetAddress)
 	text := "No ready node holds the floating " + Verb(len(names), "address ", "addresses ") + List(names) + "."
+	rest := sentences(l.First, l.Second)
 	if l.Level == Fine {
-		return Lines{Level: Attention, First: text, Second: sentences("Run "+floatingspec.ExplainCommand(names[0])+".", nodeFaults(s))}
+		l.Level, rest = Attention, nodeFaults(s)
 	}
-	l.Second = sentences(l.Second, text)
+	l.First, l.Second = text, sentences("Run "+floatingspec.ExplainCommand(names[0])+".", rest)
 	return l
 }
 

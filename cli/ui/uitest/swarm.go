@@ -49,6 +49,8 @@ type Swarm struct {
 	Certificates []*controlv1.ServiceCertificateView
 	// RootRotation is the rotation of the root CA that is in progress, or nil.
 	RootRotation *controlv1.RotationView
+	// FloatingAddresses are those of the settings.
+	FloatingAddresses []*modelv1.FloatingAddress
 	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.
 	Grants []*modelv1.Grant
 	// Events has one message for each log entry.

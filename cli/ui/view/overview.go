@@ -53,8 +53,8 @@ func Overview(r Request) *Page {
 	h := headOf(lines)
 	if n := lines.Node; n != nil {
 		h.Actions, body.Recovery = []link{{Text: "Explain", Path: nodePath(n)}}, newRecoveryChart(s, n)
-	} else if lines.Level == summary.Attention {
-		h.Actions = []link{{Text: "Explain", Path: servicePath(s.Troubled()[0].Name)}}
+	} else if troubled := s.Troubled(); lines.Level == summary.Attention && len(troubled) > 0 {
+		h.Actions = []link{{Text: "Explain", Path: servicePath(troubled[0].Name)}}
 	}
 	p := r.page("overview", "/", strings.TrimSuffix(lines.First, "."), h, body)
 	p.Frame.Notice = false
