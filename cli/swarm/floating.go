@@ -48,11 +48,17 @@ func setAddresses(c *cli.Context, req *controlv1.UpdateClusterRequest) error {
 	return nil
 }
 
-// reportAddresses warns of removed addresses that the swarm did not have, and names the holders of added ones.
+// reportAddresses warns of removed addresses that the swarm did not have and of replaced options. It names the holders of added ones.
 func reportAddresses(ctx context.Context, api *conn.Conn, req *controlv1.UpdateClusterRequest, before, after *modelv1.Cluster) {
 	for _, address := range req.GetRemoveAddresses() {
 		if floatingspec.Find(before.GetFloatingAddresses(), address) == nil {
-			api.Streams().Warn("--address-rm " + address + ": the swarm has none, so nothing was removed")
+			api.Streams().Warn("--address-rm " + address + ": the swarm has no such address, so nothing was removed; \"ctl info\" lists its addresses")
+		}
+	}
+	for _, old := range before.GetFloatingAddresses() {
+		was, a := floatingspec.Format(old), floatingspec.Find(after.GetFloatingAddresses(), old.GetAddress())
+		if hadOptions := was != old.GetAddress(); hadOptions && a != nil && floatingspec.Format(a) != was {
+			api.Streams().Warn(fmt.Sprintf("--address-add replaces all options: %q is now %q", was, floatingspec.Format(a)))
 		}
 	}
 	added := slices.DeleteFunc(slices.Clone(after.GetFloatingAddresses()), func(a *modelv1.FloatingAddress) bool {

@@ -28,6 +28,9 @@ const (
 
 // ParseAddress returns the canonical form of an IP address that can be a floating address.
 func ParseAddress(text string) (string, error) {
+	if strings.Contains(text, ",") {
+		return "", errors.New("want one address without options; repeat the flag for another")
+	}
 	if p, err := netip.ParsePrefix(text); err == nil {
 		return "", fmt.Errorf("want an address without a prefix length: %s", p.Addr())
 	}
@@ -45,11 +48,11 @@ func ParseAddress(text string) (string, error) {
 
 // Parse parses "ADDRESS" or "address=ADDRESS,constraint=C,announce=false". The result is valid.
 func Parse(text string) (*modelv1.FloatingAddress, error) {
-	if first, _, _ := strings.Cut(text, ","); !strings.Contains(first, "=") {
-		text = "address=" + text
-	}
 	a := &modelv1.FloatingAddress{}
-	for option := range strings.SplitSeq(text, ",") {
+	for i, option := range strings.Split(text, ",") {
+		if !strings.Contains(option, "=") && (i == 0 || strings.ContainsAny(option, ".:")) {
+			option = "address=" + strings.TrimSpace(option)
+		}
 		if err := setOption(a, option); err != nil {
 			return nil, err
 		}

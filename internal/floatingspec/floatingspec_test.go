@@ -34,6 +34,8 @@ func TestParseNamesTheFault(t *testing.T) {
 		{"ff02::1", "unicast"},
 		{"fd00::1%eth0", "zone"},
 		{"10.0.0.1,address=10.0.0.2", "repeat the flag"},
+		{"10.0.0.1,10.0.0.2", "repeat the flag"},
+		{"10.0.0.1, fd00::1", "repeat the flag"},
 		{"10.0.0.1,dev=eth0", `unknown option "dev"`},
 		{"10.0.0.1,announce=no", "true or false"},
 		{"10.0.0.1,constraint=edge", "key==value"},
