@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
@@ -51,14 +52,46 @@ func editedAddresses(snap *store.Snapshot, msg *controlv1.UpdateClusterRequest) 
 }
 
 func checkAddedAddress(snap *store.Snapshot, a *modelv1.FloatingAddress) error {
-	if use := useOfAddress(snap, floatingspec.IP(a)); use != "" {
+	isNew := floatingspec.Find(snap.Cluster().GetFloatingAddresses(), a.GetAddress()) == nil
+	if use := useOfAddress(snap, floatingspec.IP(a)); isNew && use != "" {
 		return refuseAddress(a, "it is "+use, freeAddressHint)
 	}
 	if floatingspec.IsAnnounced(a) && len(floating.ReadyCandidates(snap, a)) == 0 {
-		return refuseAddress(a, "no node can announce it: "+floating.Obstacles(a, snap.Nodes()),
-			"it needs a ready node in its subnet; "+unannouncedHint(a))
+		return refuseAddress(a, "no node can announce it: "+floating.Obstacles(a, snap.Nodes()), candidateHint(snap, a))
 	}
 	return nil
+}
+
+// candidateHint returns the next step for an address that no node can announce.
+func candidateHint(snap *store.Snapshot, a *modelv1.FloatingAddress) string {
+	if floating.CanAnnounce(&modelv1.FloatingAddress{Address: a.GetAddress()}, snap.Nodes()) {
+		return "change the constraint, or let a ready node in its subnet satisfy it: ctl node update --label-add KEY=VALUE NODE"
+	}
+	return "it needs a ready node in its subnet; " + unannouncedHint(a)
+}
+
+// lastCandidateWarnings names the addresses that lose node x as a candidate, and have no ready one left. changed is the new record
+// of the node, or nil if it is removed.
+func lastCandidateWarnings(before *store.Snapshot, x id.ID, changed *modelv1.Node) (warnings []string) {
+	for _, a := range before.Cluster().GetFloatingAddresses() {
+		if !floating.IsEligible(a, before.Node(x)) || floating.IsEligible(a, changed) {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Collect(before.Nodes()), func(n *modelv1.Node) bool { return idOf(n.GetId()) == x })
+		if !floating.CanAnnounce(a, slices.Values(others)) {
+			warnings = append(warnings, fmt.Sprintf("no ready candidate is left for the floating address %s, so clients cannot reach it; %q shows why",
+				a.GetAddress(), floatingspec.ExplainCommand(a.GetAddress())))
+		}
+	}
+	return warnings
+}
+
+// replacedHolders calls no node for a caller whose views of nodes have no floating addresses.
+func (s *Server) replacedHolders(ctx context.Context, snap *store.Snapshot) floating.Replaced {
+	if snap.IsForTeams() || mayOnlyDiscover(ctx) {
+		return nil
+	}
+	return s.ReplacedHolders(ctx, snap)
 }
 
 // useOfAddress describes the use that the state knows for ip, or returns "".

@@ -58,6 +58,7 @@ func (s *Server) ListNodes(ctx context.Context, msg *controlv1.ListNodesRequest)
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListNodesResponse{Clock: time.Now().UnixNano()}
+	replaced := s.replacedHolders(ctx, snap)
 	resp.Nodes, resp.NextPage = listPage(msg.GetPage(), snap.Nodes(), func(n *modelv1.Node) (*controlv1.NodeView, bool) {
 		if !nodePasses(n, msg.GetFilter()) {
 			return nil, false
@@ -65,7 +66,7 @@ func (s *Server) ListNodes(ctx context.Context, msg *controlv1.ListNodesRequest)
 		if mayOnlyDiscover(ctx) {
 			return discoveredNode(s.nodeView(snap, n)), true
 		}
-		return s.nodeView(snap, n), true
+		return s.nodeView(snap, replaced.Corrected(n)), true
 	})
 	return resp, nil
 }
@@ -86,7 +87,7 @@ func (s *Server) GetNode(ctx context.Context, msg *controlv1.GetNodeRequest) (*c
 	if err != nil {
 		return nil, err
 	}
-	view := s.nodeView(snap, n)
+	view := s.nodeView(snap, s.replacedHolders(ctx, snap).Corrected(n))
 	if mayOnlyDiscover(ctx) {
 		view = discoveredNode(view)
 	}
@@ -121,6 +122,7 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 	}
 	if changed != nil { // nil for a repeated request
 		warnings = append(warnings, leaveWarnings(before, changed)...)
+		warnings = append(warnings, lastCandidateWarnings(before, a.Object, changed)...)
 	}
 	snap := s.snapshot()
 	n := snap.Node(a.Object)
@@ -357,6 +359,7 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 		if err != nil {
 			return err
 		}
+		warnings = append(warnings, lastCandidateWarnings(tx.Base(), x, nil)...)
 		return tx.Delete(store.KindNode, x.Bytes())
 	})
 	return &controlv1.RemoveNodeResponse{Id: a.Object.Bytes(), Warnings: warnings}, err

@@ -201,3 +201,71 @@ func TestExplainAndCheckFollowTheHolders(t *testing.T) {
 	w.wantExplanation(address, "none announces it")
 	w.wantWeakness("")
 }
+
+func TestAHolderThatDoesNotAnswerIsHiddenBesideOneThatDoes(t *testing.T) {
+	w := newWorld(t)
+	w.must(w.add(address))
+	w.report(1, address)
+	w.report(2, address)
+	w.SetCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error { return nil })
+	w.wantExplanation(address, "several nodes hold it")
+	w.SetCallNode(func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
+		if node == swarmtest.Num(2) {
+			return errdefs.ErrUnavailable
+		}
+		return nil
+	})
+	w.wantExplanation(address, "node dev01 holds it\n  candidates: dev01, dev02 (does not answer)")
+	w.wantWeakness("its only ready candidate is dev01")
+	resp, err := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{})
+	w.must(err)
+	for _, v := range resp.GetNodes() {
+		if got := floatingspec.Holds(v.GetNode(), address); got != v.GetSelf() {
+			t.Errorf("got %v, want only dev01 as holder", v)
+		}
+	}
+}
+
+func TestExplainNamesALostHolderAndDrainedCandidates(t *testing.T) {
+	w := newWorld(t)
+	w.must(w.add(address))
+	w.report(2, address)
+	w.MarkDown(2, 1)
+	w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
+	for _, want := range []string{"last holder dev02 is not ready", "up to 20s", "ctl explain dev02", "dev01 (drained)"} {
+		w.wantExplanation(address, want)
+	}
+}
+
+func TestTheLossOfTheLastCandidateGivesAWarning(t *testing.T) {
+	w := newWorld(t)
+	wantWarning := func(got []string, want bool) {
+		t.Helper()
+		if strings.Contains(fmt.Sprint(got), "no ready candidate is left") != want {
+			t.Errorf("got %q, want a warning: %v", got, want)
+		}
+	}
+	label := func(node, value string) []string {
+		resp, err := w.UpdateNode(w.Ctx(), &controlv1.UpdateNodeRequest{RequestId: swarmtest.NewRequestID(), Ref: node, LabelsAdd: map[string]string{"e": value}})
+		w.must(err)
+		return resp.GetWarnings()
+	}
+	w.Node(3, modelv1.Role_ROLE_WORKER)
+	w.report(3)
+	w.must(w.add(address + ",constraint=node.labels.e!=no"))
+	wantWarning(label("dev01", "no"), false)
+	wantWarning(label("dev02", "no"), false)
+	wantWarning(label("dev03", "no"), true)
+	wantWarning(label("dev03", "yes"), false)
+	resp, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: swarmtest.NewRequestID(), Ref: "dev03", Force: true})
+	w.must(err)
+	wantWarning(resp.GetWarnings(), true)
+}
+
+func TestOnlyTheOptionsOfARepeatedAddressAreChecked(t *testing.T) {
+	w := newWorld(t)
+	w.must(w.add(address))
+	w.Network("shop", "192.0.2.8/29")
+	w.must(w.add(address))
+	w.WantRefusal(w.add(address+",constraint=node.labels.e==1"), errdefs.IsFailedPrecondition, "excluded by", "change the constraint")
+}

@@ -83,3 +83,13 @@ func Obstacles(a *modelv1.FloatingAddress, nodes iter.Seq[*modelv1.Node]) string
 	}
 	return strings.Join(texts, ", ")
 }
+
+// IsEligible reports whether a node can be a candidate, now or when it is ready again. It is false for nil.
+func IsEligible(a *modelv1.FloatingAddress, n *modelv1.Node) bool {
+	return n != nil && floatingspec.IsAnnounced(a) && requirementsOf(a).obstacle(n) == ""
+}
+
+// CanAnnounce reports whether one of the nodes is eligible and up.
+func CanAnnounce(a *modelv1.FloatingAddress, nodes iter.Seq[*modelv1.Node]) bool {
+	return slices.ContainsFunc(candidates(a, nodes), floatingspec.IsUp)
+}

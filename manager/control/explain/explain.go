@@ -61,7 +61,7 @@ func New(cfg Config) *Server { return &Server{cfg} }
 func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*controlv1.ExplainResponse, error) {
 	snap := s.cfg.DB.Snapshot()
 	if a := floatingAddressOf(snap, msg.GetRef()); a != nil {
-		return explainAddress(snap, a), nil
+		return explainAddress(snap, a, s.cfg.Nodes.ReplacedHolders(ctx, snap)), nil
 	}
 	svc, t, n, err := s.explained(ctx, snap, msg.GetRef())
 	if err != nil {
@@ -94,7 +94,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 			s.askNodes(ctx, e, nil, nil, []id.ID{idOf(n.GetId())})
 			s.askDisk(ctx, e, n)
 		}
-		e.node(n, manager)
+		e.node(s.cfg.Nodes.ReplacedHolders(ctx, snap).Corrected(n), manager)
 	}
 	resp.Findings = e.sorted()
 	return resp, nil

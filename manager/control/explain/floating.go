@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/floatingspec"
@@ -11,6 +12,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+const takeoverRule = "a candidate takes it only while no other machine answers for it"
+
 // floatingAddressOf returns the floating address to which ref refers, or nil.
 func floatingAddressOf(snap *store.Snapshot, ref string) *modelv1.FloatingAddress {
 	address, _ := floatingspec.ParseAddress(ref) // "" matches none
@@ -18,34 +21,56 @@ func floatingAddressOf(snap *store.Snapshot, ref string) *modelv1.FloatingAddres
 }
 
 // explainAddress returns the holder and the candidates of a floating address, or why it has none.
-func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress) *controlv1.ExplainResponse {
+func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced floating.Replaced) *controlv1.ExplainResponse {
 	e, address := &explainer{snap: snap}, a.GetAddress()
-	holders, ready := floatingspec.Holders(snap.Nodes(), address), floating.ReadyCandidates(snap, a)
+	holders, ready := replaced.Holders(snap, address), floating.ReadyCandidates(snap, a)
+	candidates, lost := e.candidates(a, replaced), lostHolder(snap, address)
 	switch {
 	case a.GetUnannounced():
 		e.add(rankNoted, address+": every node serves it, and none announces it", "ctl info",
 			"it has announce=false, so the network must route it to the nodes")
 	case len(holders) == 1:
-		e.add(rankNoted, address+": node "+display.NodeNames(holders)+" holds it", "ctl node ls", e.candidates(a))
+		e.add(rankNoted, address+": node "+display.NodeNames(holders)+" holds it", "ctl node ls", candidates)
 	case len(holders) > 1:
 		e.add(rankDegraded, address+": several nodes hold it: "+display.NodeNames(holders), "ctl network check",
-			"they do not receive each other's ARP or NDP packets", e.candidates(a))
+			"if this lasts, they do not receive each other's ARP or NDP packets", candidates)
 	case len(ready) == 0:
-		e.add(rankStopped, address+": no node can announce it", "ctl node ls", floating.Obstacles(a, snap.Nodes()), e.candidates(a))
+		e.add(rankStopped, address+": no node can announce it", "ctl node ls", floating.Obstacles(a, snap.Nodes()), candidates)
+	case lost != nil:
+		e.add(rankFailing, address+": no ready node holds it, and its last holder "+display.NodeName(lost)+" is not ready",
+			"ctl explain "+e.nodeRef(idOf(lost.GetId())),
+			"if that host still runs, its kernel keeps the address for up to 20s, or 60s after its daemon was stopped", takeoverRule, candidates)
 	default:
 		e.add(rankFailing, address+": no ready node holds it", "ctl explain "+e.nodeRef(idOf(ready[0].GetId())),
-			"a candidate takes it only while no other machine answers for it", e.candidates(a))
+			takeoverRule, candidates)
 	}
 	return &controlv1.ExplainResponse{Object: "floating address " + address, Findings: e.sorted(), LogTimeAhead: display.LogTimeAhead(snap)}
 }
 
+// lostHolder returns the node that was lost last of those whose last report has the address, or nil.
+func lostHolder(snap *store.Snapshot, address string) (last *modelv1.Node) {
+	for n := range snap.Nodes() {
+		if slices.Contains(n.GetDescription().GetFloatingAddresses(), address) && n.GetStatus().GetLostSince() > last.GetStatus().GetLostSince() {
+			last = n
+		}
+	}
+	return last
+}
+
 // candidates names the candidates in their order, or returns "".
-func (e *explainer) candidates(a *modelv1.FloatingAddress) string {
+func (e *explainer) candidates(a *modelv1.FloatingAddress, replaced floating.Replaced) string {
 	var names []string
 	for _, x := range a.GetCandidates() {
 		name := e.nodeName(idOf(x))
-		if !floatingspec.IsUp(e.snap.Node(idOf(x))) {
+		switch n := e.snap.Node(idOf(x)); {
+		case !floatingspec.IsUp(n):
 			name += " (not ready)"
+		case replaced.Has(n):
+			name += " (does not answer)"
+		case n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN:
+			name += " (drained)"
+		case floatingspec.IsLastResort(n):
+			name += " (hung disk)"
 		}
 		names = append(names, name)
 	}
@@ -69,7 +94,7 @@ func (e *explainer) unheldAddresses(svc *modelv1.Service) {
 	}
 	for _, a := range e.snap.Cluster().GetFloatingAddresses() {
 		if address := a.GetAddress(); floatingspec.IsAnnounced(a) && len(floatingspec.Holders(e.snap.Nodes(), address)) == 0 {
-			e.add(rankDegraded, svc.GetSpec().GetName()+": no ready node holds the floating address "+address, floatingspec.ExplainCommand(address))
+			e.add(rankFailing, svc.GetSpec().GetName()+": no ready node holds the floating address "+address, floatingspec.ExplainCommand(address))
 		}
 	}
 }

@@ -2,6 +2,7 @@ package swarmcheck
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -29,17 +30,17 @@ func managers(snap *store.Snapshot) weaknesses {
 		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
 }
 
-func floatingAddresses(snap *store.Snapshot) (found weaknesses) {
+func floatingAddresses(snap *store.Snapshot, replaced floating.Replaced) (found weaknesses) {
 	for _, a := range snap.Cluster().GetFloatingAddresses() {
-		if detail := addressWeakness(snap, a); detail != "" {
+		if detail := addressWeakness(snap, a, replaced); detail != "" {
 			found = append(found, weakness(a.GetAddress(), detail, floatingspec.ExplainCommand(a.GetAddress()))...)
 		}
 	}
 	return found
 }
 
-func addressWeakness(snap *store.Snapshot, a *modelv1.FloatingAddress) string {
-	switch holders, ready := floatingspec.Holders(snap.Nodes(), a.GetAddress()), floating.ReadyCandidates(snap, a); {
+func addressWeakness(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced floating.Replaced) string {
+	switch holders, ready := replaced.Holders(snap, a.GetAddress()), slices.DeleteFunc(floating.ReadyCandidates(snap, a), replaced.Has); {
 	case a.GetUnannounced():
 	case len(holders) == 0:
 		return "no ready node holds it"

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -31,40 +32,45 @@ const (
 
 type weaknesses = []*controlv1.Weakness
 
-// checks has the worst first. docs/reference/swarm-check.md has the same for users.
-var checks = []struct {
+type check struct {
 	name     string
 	severity controlv1.Severity
 	risk     string
 	find     func(*store.Snapshot) weaknesses
-}{
-	{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
-	{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
-	{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
-	{"docker-sockets", high, "every program that can open such a socket has its role in the swarm", dockerSockets},
-	{"host-files", high, "these containers reach files or devices of their nodes", eachService(hostFiles)},
-	{"team-root", high, "the operators of these teams may be able to become root on their nodes", teamRoot},
-	{"login-rules", high, "a token that matches one of these rules gives control of the whole swarm", loginRules},
-	{"backup", high, "if the managers are lost, so are all services and secrets", backup},
-	{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
-	{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", floatingAddresses},
-	{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
-	{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
-	{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},
-	{"host-network", medium, "these containers reach every port of their nodes, also on loopback", eachService(hostNetwork)},
-	{"capabilities", medium, "these containers have more rights in the kernel than others", eachService(capabilities)},
-	{"host-users", medium, "root in these containers is root on their nodes", ifNodesHaveUserns(eachService(hostUsers))},
-	{"image-trust", medium, "a service can get any image from any registry", imageTrust},
-	{"untrusted-images", medium, "these services run images that the rules do not trust", untrustedImages},
-	{"address-check", medium, "a compromised node can use the address of any container", addressCheck},
-	{"service-ca-expiry", medium, "the certificates of all services end with their CA", serviceCAExpiry},
-	{"old-root", low, "every former manager and every old backup has the key that signs certificates", oldRoot},
-	{"default-userns", low, "new services get the users of the host", ifNodesHaveUserns(defaultUserns)},
+}
+
+// checks returns the worst first. docs/reference/swarm-check.md has the same for users.
+func checks(replaced floating.Replaced) []check {
+	addresses := func(snap *store.Snapshot) weaknesses { return floatingAddresses(snap, replaced) }
+	return []check{
+		{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
+		{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
+		{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
+		{"docker-sockets", high, "every program that can open such a socket has its role in the swarm", dockerSockets},
+		{"host-files", high, "these containers reach files or devices of their nodes", eachService(hostFiles)},
+		{"team-root", high, "the operators of these teams may be able to become root on their nodes", teamRoot},
+		{"login-rules", high, "a token that matches one of these rules gives control of the whole swarm", loginRules},
+		{"backup", high, "if the managers are lost, so are all services and secrets", backup},
+		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
+		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
+		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
+		{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
+		{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},
+		{"host-network", medium, "these containers reach every port of their nodes, also on loopback", eachService(hostNetwork)},
+		{"capabilities", medium, "these containers have more rights in the kernel than others", eachService(capabilities)},
+		{"host-users", medium, "root in these containers is root on their nodes", ifNodesHaveUserns(eachService(hostUsers))},
+		{"image-trust", medium, "a service can get any image from any registry", imageTrust},
+		{"untrusted-images", medium, "these services run images that the rules do not trust", untrustedImages},
+		{"address-check", medium, "a compromised node can use the address of any container", addressCheck},
+		{"service-ca-expiry", medium, "the certificates of all services end with their CA", serviceCAExpiry},
+		{"old-root", low, "every former manager and every old backup has the key that signs certificates", oldRoot},
+		{"default-userns", low, "new services get the users of the host", ifNodesHaveUserns(defaultUserns)},
+	}
 }
 
 // Run returns the result of each check, the worst first.
-func Run(snap *store.Snapshot) (results []*controlv1.SwarmCheck) {
-	for _, c := range checks {
+func Run(snap *store.Snapshot, replaced floating.Replaced) (results []*controlv1.SwarmCheck) {
+	for _, c := range checks(replaced) {
 		found := c.find(snap)
 		slices.SortStableFunc(found, func(a, b *controlv1.Weakness) int { return strings.Compare(a.GetObject(), b.GetObject()) })
 		kept := min(len(found), maxWeaknesses)
