@@ -9,5 +9,5 @@ must 'teams leave process ids to the host' "[ \$(cat $teams/pids.max) -le \$(( \
 until_vm 'teams have the CPU weight of their tasks' "grep -x 200 $teams/cpu.weight"
 T=120 must 'a copy to the disk can exceed the memory limit' 'truncate -s 64M /tmp/large && ctl cp /tmp/large red_app.1:/large && ctl cp red_app.1:/large /tmp/back && cmp /tmp/large /tmp/back'
 T=120 must 'a copy to a tmpfs cannot' 'ctl cp /tmp/large red_app.1:/scratch/ 2>&1 | grep "memory limit of the task"'
-T=120 must 'no cgroup of their tasks remains' "rm /tmp/large /tmp/back && ctl service rm red_app && for i in \$(seq 300); do ls -d $teams/*/ || break; sleep 0.3; done
-	! ls -d $teams/*/ && ctl team rm red </dev/null"
+T=120 must 'no cgroup of their tasks remains' "rm /tmp/large /tmp/back && ctl service rm red_app && for i in \$(seq 300); do ls -d $teams/*/ | grep . || break; sleep 0.3; done
+	! ls -d $teams/*/ | grep . && ctl team rm red </dev/null"
