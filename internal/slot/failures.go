@@ -28,7 +28,7 @@ func (t *Task) failures() []*modelv1.TaskFailures {
 	for _, f := range t.recentFailures() {
 		if !bytes.Equal(f.GetNode(), own.GetNode()) {
 			all = append(all, f)
-		} else if !Expired(f, own.GetAt()) {
+		} else if t.RegistryUnreachable || !Expired(f, own.GetAt()) { // no other count can end a command that waits for a registry
 			own.Count += f.GetCount()
 		}
 	}

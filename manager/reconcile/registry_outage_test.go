@@ -102,3 +102,23 @@ func TestAnUpdateDuringAnOutageOfTheRegistryLeavesASlotAllItsAttempts(t *testing
 		})
 	}
 }
+
+// The command that waits for the run ends when this count reaches the limit of attempts.
+func TestASlotCountsAllRetriesForItsRegistryDespiteALongDelay(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createJob(&modelv1.ReplicatedJob{Completions: 1, MaxConcurrent: 1}, nil)
+		tc.edit(1, nil, func(s *modelv1.Service) { s.Spec.Restart.Delay = int64(2 * time.Minute) })
+		f.withoutRegistry(11*time.Minute, anyTask)
+		var most uint32
+		for _, task := range tc.tasks(1, anyTask) {
+			var count uint32
+			for _, failures := range task.Memory.GetFailures() {
+				count += failures.GetCount()
+			}
+			most = max(most, count)
+		}
+		if most != 5 {
+			t.Errorf("the slot has counted %d retries, want 5", most)
+		}
+	})
+}
