@@ -70,3 +70,17 @@ func TestASlotWaitsForThePausedNodeWithItsData(t *testing.T) {
 		})
 	}
 }
+
+func TestASlotGetsItsRoomFirstWhenTheNodeWithItsDataReturns(t *testing.T) {
+	runDataCluster(t, withHostPort, func(c *dataCluster) {
+		c.create(0, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+			withHostPort(t)
+			t.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev02"}}
+		})
+		c.setAvailability(modelv1.Availability_AVAILABILITY_PAUSE, 2)
+		c.crash()
+		c.pass(time.Minute)
+		c.setAvailability(modelv1.Availability_AVAILABILITY_ACTIVE, 2)
+		c.wantOn(2)
+	})
+}

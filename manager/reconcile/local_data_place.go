@@ -21,6 +21,20 @@ const dataNodeAttempts = 5
 // rebootPatience is the time for which a slot waits for the host with its data after a clean shutdown. It then starts elsewhere.
 const rebootPatience = 5 * time.Minute
 
+// withDataFirst orders the services of a round. When a node returns, the slots with data there get its room before others do.
+func (r *round) withDataFirst(services []id.ID) []id.ID {
+	var first, others []id.ID
+	for _, x := range services {
+		mounts := r.snap.Revision(x, r.snap.Service(x).GetTarget()).GetTemplate().GetContainer().GetMounts()
+		if slices.ContainsFunc(mounts, hasLastingData) {
+			first = append(first, x)
+		} else {
+			others = append(others, x)
+		}
+	}
+	return append(first, others...)
+}
+
 // placeWithData places the task of r on the node with the local volumes of its slot, or lets it wait for that node. It returns
 // false if the slot has no such node, or the node cannot run the task.
 func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *outcome) (placement, bool) {

@@ -104,7 +104,7 @@ const maxRoundUnits = 100_000
 
 // services plans dirty services until the round is full. It returns how many it planned.
 func (r *round) services(w *watcher) int {
-	dirty := w.takeDirty()
+	dirty := r.withDataFirst(w.takeDirty())
 	for i, service := range dirty {
 		if r.plans.units >= r.maxUnits {
 			w.postpone(dirty[i:])
