@@ -17,11 +17,11 @@ import (
 type Host struct {
 	*hosts.Host
 
-	ahead    time.Duration  // difference of the host's time from the machine's
-	disk     bool           // StateDir is on its own disk
-	stalled  bool           // that disk blocks every write
-	drops    map[string]int // by the sender's hardware address, the percentage of packets that this host drops
-	filtered bool           // a packet filter was installed in this boot
+	ahead    time.Duration   // difference of the host's time from the machine's
+	disk     bool            // StateDir is on its own disk
+	stalled  bool            // that disk blocks every write
+	drops    map[string]drop // by the sender's hardware address, what this host drops
+	filtered bool            // a packet filter was installed in this boot
 }
 
 // Up reports whether the host is on. The zero Host is off.

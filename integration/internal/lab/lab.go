@@ -73,7 +73,7 @@ func (l *Lab) Host(name string) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Host{Host: plain, drops: map[string]int{}}
+	h := &Host{Host: plain, drops: map[string]drop{}}
 	h.OnBoot = h.restoreDrops
 	h.OnKill = h.ReleaseDisk // a process that waits for a frozen disk cannot be killed
 	if err := l.registry.mirrorFor(h.Dir()); err != nil {

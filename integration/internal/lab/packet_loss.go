@@ -13,6 +13,7 @@ type Direction int
 
 // The directions of Partition and Loss. Packets are dropped at the receiver, whatever their protocol: IPv4, IPv6 or
 // ARP. The sender gets no error until its neighbour entry expires. A packet socket for all protocols still sees them.
+// A fault in one direction drops only IPv4, because the other direction needs the answers of ARP.
 const (
 	Both       Direction = iota
 	ToB                  // drops packets from a to b
@@ -31,12 +32,12 @@ func (l *Lab) Loss(ctx context.Context, a, b *Host, way Direction, percent int) 
 		return fmt.Errorf("lab: packet loss of %d percent: want 0 to 100", percent)
 	}
 	if way != ToA {
-		if err := b.lose(ctx, a, percent); err != nil {
+		if err := b.lose(ctx, a, drop{percent, way != Both}); err != nil {
 			return err
 		}
 	}
 	if way != ToB {
-		return a.lose(ctx, b, percent)
+		return a.lose(ctx, b, drop{percent, way != Both})
 	}
 	return nil
 }
@@ -68,8 +69,14 @@ func (l *Lab) others(than *Host) []*Host {
 	return slices.DeleteFunc(slices.Clone(l.hosts), func(h *Host) bool { return h == than })
 }
 
-func (h *Host) lose(ctx context.Context, from *Host, percent int) error {
-	h.drops[from.HardwareAddress()] = percent
+// A drop describes which packets of one sender a host drops.
+type drop struct {
+	percent  int
+	onlyIPv4 bool
+}
+
+func (h *Host) lose(ctx context.Context, from *Host, d drop) error {
+	h.drops[from.HardwareAddress()] = d
 	return h.applyDrops(ctx)
 }
 
@@ -97,17 +104,21 @@ func (h *Host) applyDrops(ctx context.Context) error {
 }
 
 // dropTable returns the nftables program that drops packets as configured in drops.
-func dropTable(drops map[string]int) string {
+func dropTable(drops map[string]drop) string {
 	var b strings.Builder
 	b.WriteString("add table netdev skep_lab; delete table netdev skep_lab; add table netdev skep_lab; ")
 	b.WriteString("add chain netdev skep_lab arrive { type filter hook ingress device eth0 priority -300; policy accept; }; ")
 	for _, from := range slices.Sorted(maps.Keys(drops)) {
-		switch percent := drops[from]; percent {
+		match := "ether saddr " + from
+		if drops[from].onlyIPv4 {
+			match += " meta protocol ip"
+		}
+		switch percent := drops[from].percent; percent {
 		case 0:
 		case allPackets:
-			fmt.Fprintf(&b, "add rule netdev skep_lab arrive ether saddr %s drop; ", from)
+			fmt.Fprintf(&b, "add rule netdev skep_lab arrive %s drop; ", match)
 		default:
-			fmt.Fprintf(&b, "add rule netdev skep_lab arrive ether saddr %s numgen random mod 100 < %d drop; ", from, percent)
+			fmt.Fprintf(&b, "add rule netdev skep_lab arrive %s numgen random mod 100 < %d drop; ", match, percent)
 		}
 	}
 	return b.String()

@@ -9,12 +9,12 @@ import (
 
 func TestDropTable(t *testing.T) {
 	t.Parallel()
-	got := dropTable(map[string]int{
-		"02:00:00:00:00:13": 100, "02:00:00:00:00:12": 25, "02:00:00:00:00:14": 0,
+	got := dropTable(map[string]drop{
+		"02:00:00:00:00:13": {100, true}, "02:00:00:00:00:12": {25, false}, "02:00:00:00:00:14": {},
 	})
 	_, rules, _ := strings.Cut(got, "policy accept; }; ")
 	const want = "add rule netdev skep_lab arrive ether saddr 02:00:00:00:00:12 numgen random mod 100 < 25 drop; " +
-		"add rule netdev skep_lab arrive ether saddr 02:00:00:00:00:13 drop; "
+		"add rule netdev skep_lab arrive ether saddr 02:00:00:00:00:13 meta protocol ip drop; "
 	if rules != want {
 		t.Errorf("rules %q, want %q", rules, want)
 	}
