@@ -23,7 +23,9 @@ iptables -A FORWARD -o docker0 -j DOCKER && iptables -A FORWARD -i docker0 ! -o 
 var firewalls = []firewall{
 	{host: "m1", packages: "iptables", on: docker + ` && iptables-legacy -A FORWARD -s 192.0.2.0/24 -j ACCEPT && iptables-legacy -A FORWARD -j REJECT`,
 		off: "iptables -P FORWARD ACCEPT && iptables-legacy -F FORWARD", shows: "iptables -S FORWARD && iptables-legacy -S FORWARD", refuses: "-P FORWARD DROP"},
-	{host: "w1", packages: "ufw", on: "ufw allow 51820/udp && ufw --force enable", off: "ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)"},
+	// "ufw disable" deletes its rules before its policy, and drops all packets in between.
+	{host: "w1", packages: "ufw", on: "ufw allow 51820/udp && ufw --force enable",
+		off: "iptables -P INPUT ACCEPT && ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)"},
 	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp && firewalld >/tmp/firewalld.log 2>&1",
 		off: "kill -KILL $(cat /run/firewalld.pid) && nft delete table inet firewalld", shows: "nft list chain inet firewalld filter_FORWARD", refuses: "reject with icmpx admin-prohibited"},
 }
