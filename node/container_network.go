@@ -72,14 +72,15 @@ func (c *containerNetwork) Attach(ctx context.Context, task id.ID, createdIndex 
 	return ns, err
 }
 
-// Run connects containers and serves their names until ctx ends. Containers stay connected after
-// that.
+// Run connects containers, serves their names and keeps the floating addresses until ctx ends.
+// Containers stay connected after that.
 func (c *containerNetwork) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		defer c.tunnel.wait()
 		return c.Manager.Run(ctx)
 	})
+	g.Go(func() error { c.Floating().Run(ctx); return nil })
 	g.Go(func() error { c.server.run(ctx, c.HasRouter()); return nil })
 	return g.Wait()
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/skep-project/skep/agent/network/state"
 )
 
-// Floating returns the Keeper of the host's floating addresses. Run runs it.
+// Floating returns the Keeper of the host's floating addresses. The caller runs it beside Run.
 func (m *Manager) Floating() *floating.Keeper { return m.floating }
 
 // removeFloating deletes the floating addresses. A daemon without a router has none.

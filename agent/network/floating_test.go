@@ -1,11 +1,13 @@
 package network
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -16,6 +18,21 @@ import (
 	"github.com/skep-project/skep/agent/network/networktest"
 	"github.com/skep-project/skep/agent/network/state"
 )
+
+// keepFloating runs the Keeper of each host until its Manager stops. A Keeper waits on a socket, which would stop virtual time.
+func keepFloating(hosts ...*host) {
+	for _, h := range hosts {
+		ctx, cancel := context.WithCancel(h.t.Context())
+		keeper, stop := h.manager.Floating(), h.stop
+		var running sync.WaitGroup
+		running.Go(func() { keeper.Run(ctx) })
+		h.stop = func() {
+			cancel()
+			running.Wait()
+			stop()
+		}
+	}
+}
 
 // expectOnlyPublished waits until port 8080 answers at an address, and port 2377 is refused.
 func expectOnlyPublished(t *testing.T, from *netns.Namespace, address string) {
@@ -31,6 +48,7 @@ func expectOnlyPublished(t *testing.T, from *netns.Namespace, address string) {
 
 func TestEveryNodeServesOnlyThePublishedPortsAtAFloatingAddress(t *testing.T) {
 	p := newPublication(t)
+	keepFloating(p.h1, p.h2, p.h3)
 	must(t, p.h1.kernel.Do(func() error {
 		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", ":2377")
 		if err == nil {
@@ -53,6 +71,7 @@ func TestEveryNodeServesOnlyThePublishedPortsAtAFloatingAddress(t *testing.T) {
 func TestAFloatingAddressNeedsNoServiceAndLeavesNothingBehind(t *testing.T) {
 	w := newWire(t)
 	h, s := w.host(1), networktest.NewSwarm("10.99.0.11")
+	keepFloating(h)
 	s.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": {1}}
 	h.set(s, 1)
 	h.awaitFloating(2)
@@ -92,6 +111,7 @@ func TestANodeIsIsolatedIfItsOwnDataPathIsTheLikelyFault(t *testing.T) {
 
 func TestEarlyUDPClientsOfAFloatingAddressGetAnswers(t *testing.T) {
 	p := newPublication(t)
+	keepFloating(p.h1, p.h2, p.h3)
 	p.only(t, p.t2)
 	serveUDP(t, p.c2)
 	beforeAddress := udpClientIn(t, p.h1.kernel, "10.99.0.100:5353")
@@ -127,6 +147,7 @@ func (h *host) awaitFloating(want int) {
 
 func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T) {
 	p := newPublication(t)
+	keepFloating(p.h1, p.h2, p.h3)
 	serveOn(t, p.h1.kernel, "other", "10.99.0.11:99")
 	const likeDocker = `table ip other { chain in { type nat hook prerouting priority dstnat;
 		fib daddr type local tcp dport 2377 dnat to 10.99.0.11:99; }; }`
@@ -138,6 +159,7 @@ func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T)
 
 func TestAnOldCopyTakesNoFloatingAddressWithoutRules(t *testing.T) {
 	p := newPublication(t)
+	keepFloating(p.h1, p.h2, p.h3)
 	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "10.99.0.101": {1}, "fd99::100": {2, 3, 1}}
 	old := p.StateOf(1)
 	p.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": nil}
@@ -145,6 +167,7 @@ func TestAnOldCopyTakesNoFloatingAddressWithoutRules(t *testing.T) {
 	p.h1.awaitFloating(1)
 	p.h1.stop()
 	p.h1.start()
+	keepFloating(p.h1)
 	p.h1.manager.Restore(old, 0)
 	expectOnlyPublished(t, p.w.Outside, "fd99::100") // with its rank, this takeover would be the later one
 	expectOnlyPublished(t, p.w.Outside, "10.99.0.100")
