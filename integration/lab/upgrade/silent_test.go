@@ -31,7 +31,7 @@ func TestNodesOfBothVersionsAvoidADeadHostOfTheOther(t *testing.T) {
 	s.must(survivors[0].Start(s.Context()))
 	s.must(cluster.Until(s.Context(), waitLimit, func(ctx context.Context) error {
 		s.must(allAnswer(ctx))
-		_, err := survivors[0].Run(ctx, "ctl network check 2>&1 | grep 'm2 .*answer'") // the new daemon has its verdicts
+		_, err := survivors[0].Run(ctx, "ctl network check 2>&1 | grep '"+s.member("m2").Address().String()+".*answer'") // the new daemon has its verdicts
 		return err
 	}))
 	s.must(allAnswer(s.Context()))
