@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -89,7 +90,7 @@ func (th *testHost) stopShim(spec exec.Spec) int {
 	_, parent, _ := strings.Cut(string(status), "PPid:")
 	pid, err := strconv.Atoi(strings.Fields(parent)[0])
 	th.must(err)
-	th.must(syscall.Kill(pid, syscall.SIGSTOP))
+	testenv.Suspend(th.t, pid)
 	return pid
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/internal/version"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -196,9 +197,7 @@ func TestRevokedCertificateAtIsolatedFollower(t *testing.T) {
 func suspend(t *testing.T, hosts ...*host) {
 	t.Helper()
 	for _, h := range hosts {
-		if err := h.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		testenv.Suspend(t, h.cmd.Process.Pid)
 		t.Cleanup(func() { _ = h.cmd.Process.Signal(syscall.SIGCONT) }) // the process may already run again
 	}
 }
