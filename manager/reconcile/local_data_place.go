@@ -48,7 +48,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 		return placement{}, false
 	}
 	g.DataNode = data.Node
-	if t := sp.abandoned(tasks); t != nil && (f.startsNothing() || sp.startHung(t, data.Node) && sp.hasUntriedNode(g)) {
+	if t := sp.abandoned(tasks); t != nil && !f.rebootsAfter(t) && (f.startsNothing() || sp.startHung(t, data.Node) && sp.hasUntriedNode(g)) {
 		return placement{}, false
 	}
 	old, last := sp.predecessorOf(g, r), sp.predecessor(sp.id, slotKey{slot: r.slot}, true)
@@ -102,6 +102,12 @@ func (sp *servicePlanner) abandoned(tasks []*store.Task) *store.Task {
 		break
 	}
 	return nil
+}
+
+// rebootsAfter reports whether the host shuts down, or has booted since t was given up. That may have repaired it, although
+// its condition is still stored.
+func (f *nodeFacts) rebootsAfter(t *store.Task) bool {
+	return f.place.Stopping || t.Desired > taskstate.Complete && t.DesiredAt < f.rebooted
 }
 
 // startHung reports whether the abandoned task t was stuck on node before it ran. No condition shows such a fault.
