@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -137,18 +139,23 @@ func (env *environment) measureNodes(ctx context.Context, routers []routedNode) 
 	return checkRouters(ctx, routers)
 }
 
-// checkRouters compares the kernel's objects of each node with its last state.
+// checkRouters compares the kernel's objects of each node with its last state. No link connects the hosts, so each one
+// also reports that the others are silent.
 func checkRouters(ctx context.Context, routers []routedNode) error {
 	for i, r := range routers {
 		resp, err := r.Check(ctx, &localv1.CheckNetworkRequest{})
 		if err != nil {
 			return fmt.Errorf("network of node %d: %w", i, err)
 		}
-		if faults := resp.GetFaults(); len(faults) > 0 {
+		if faults := slices.DeleteFunc(resp.GetFaults(), isSilence); len(faults) > 0 {
 			return fmt.Errorf("network of node %d: faults %q", i, faults)
 		}
 	}
 	return nil
+}
+
+func isSilence(fault string) bool {
+	return strings.HasSuffix(fault, "new connections to services avoid it")
 }
 
 // firstRules is longer than all nodes take for their first rules.
