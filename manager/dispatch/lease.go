@@ -76,6 +76,8 @@ type lease struct {
 	// the node may then be silent.
 	lastHeartbeat int
 	allowedTicks  int
+	// aliveUntil is the tick before which the node is not Down, see handleOlder.
+	aliveUntil int
 	// formerBoots has the node's earlier boots, newest last. A kernel never uses a boot id
 	// again.
 	formerBoots []boot
@@ -208,11 +210,15 @@ func (l *leases) trackOpening(ls *lease, r livenessReport) {
 	}
 }
 
-// handle handles a message about a session. It returns false if it ignores the message,
-// because the node has no record or the session is not its newest.
+// handle handles a message about a session. It returns false
+// if the node has no record or the session is not its newest.
 func (l *leases) handle(r livenessReport, now time.Time) bool {
 	ls, ok := l.nodes[r.node]
-	if !ok || !l.isCurrent(ls, r) || (r.session == ls.endedSession && r.session != 0 && bytes.Equal(r.boot, ls.status.GetBoot())) {
+	if !ok || (r.session == ls.endedSession && r.session != 0 && bytes.Equal(r.boot, ls.status.GetBoot())) {
+		return false
+	}
+	if !l.isCurrent(ls, r) {
+		l.handleOlder(ls, r)
 		return false
 	}
 	if r.ended {
@@ -343,22 +349,6 @@ func (b boot) String() string {
 // bootText returns a boot id in hex, as the kernel shows it.
 func bootText(id []byte) string { return hex.EncodeToString(id) }
 
-// isCurrent reports whether r comes from the node's newest session or a newer one. The
-// agent's journal stores the counter of its sessions, so the counter orders them across
-// reboots.
-//
-// A lower counter with another boot id means a lost journal or a clone. It counts only if
-// the message is newer than the last one. An older message describes a session that ended
-// with its host, from a manager that has not noticed that yet.
-func (l *leases) isCurrent(ls *lease, r livenessReport) bool {
-	s := ls.status
-	if r.session >= s.GetSession() {
-		return true
-	}
-	sent := l.tickCount - int(r.age/leaseTick)
-	return !r.ended && len(s.GetBoot()) > 0 && !bytes.Equal(s.GetBoot(), r.boot) && sent >= ls.lastHeartbeat
-}
-
 // endSession handles the end of the newest session. The node becomes Unknown at once and keeps
 // its lease, unless the agent announced something else.
 func (l *leases) endSession(ls *lease, r livenessReport, now time.Time) {
@@ -408,7 +398,7 @@ func (l *leases) tick(now time.Time) (deferred int) {
 			expiring++
 			l.markUnknown(ls, now)
 		}
-		if unheard >= ls.allowedTicks {
+		if unheard >= ls.allowedTicks && l.tickCount >= ls.aliveUntil {
 			due = append(due, ls)
 		}
 	}
