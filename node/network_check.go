@@ -39,6 +39,7 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(mem.node.volumes.List),
 		dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME:  streams.Answer(mem.node.volumes.Create),
 		dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME:  streams.Answer(mem.node.volumes.Remove),
+		dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME:  streams.Answer(mem.node.volumes.Rename),
 		dispatchv1.StreamKind_STREAM_KIND_SEND_VOLUME:    streams.Answer(mem.mover.Send),
 		dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME: streams.Answer(mem.mover.Receive),
 		dispatchv1.StreamKind_STREAM_KIND_READ_LOGS:      mem.readLogs,

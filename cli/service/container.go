@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -95,7 +96,14 @@ type mount struct {
 	BindOptions  *bindOptions  `json:",omitempty"`
 	TmpfsOptions *tmpfsOptions `json:",omitempty"`
 
-	VolumeOptions *volumeOptions `json:",omitempty"`
+	VolumeOptions  *volumeOptions  `json:",omitempty"`
+	VolumeSnapshot *volumeSnapshot `json:",omitempty"`
+}
+
+type volumeSnapshot struct {
+	Method   string
+	MaxPause time.Duration `json:",omitempty"`
+	Command  []string      `json:",omitempty"`
 }
 
 type volumeOptions struct {
@@ -169,6 +177,12 @@ func newMount(m *modelv1.Mount) mount {
 		out.TmpfsOptions = &tmpfsOptions{m.GetTmpfsSize(), m.GetTmpfsMode()}
 	}
 	out.VolumeOptions = newVolumeOptions(m)
+	if s := m.GetVolumeSnapshot(); s != nil {
+		out.VolumeSnapshot = &volumeSnapshot{Method: volumespec.SnapshotMethodName(s), Command: s.GetCommand()}
+		if s.GetMethod() == volumespec.SnapshotFreeze {
+			out.VolumeSnapshot.MaxPause = volumespec.MaxPause(s)
+		}
+	}
 	return out
 }
 

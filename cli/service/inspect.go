@@ -148,6 +148,13 @@ func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 			det.Field(" Source", m.GetSource())
 			det.Field(" ReadOnly", strconv.FormatBool(m.GetReadOnly()))
 			det.Field(" Type", mountType(m))
+			if s := newMount(m).VolumeSnapshot; s != nil {
+				det.Field(" Snapshot", s.Method)
+				det.Field(" Command", strings.Join(s.Command, " "))
+				if s.MaxPause != 0 {
+					det.Field(" Max pause", s.MaxPause.String())
+				}
+			}
 		}
 	})
 }

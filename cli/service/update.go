@@ -68,6 +68,11 @@ func update(s *iostreams.Streams) *cli.Command {
 
 // checkFeatureLevel refuses flags that need a higher feature level than the swarm has.
 func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	for _, text := range append(c.StringSlice("mount"), c.StringSlice("mount-add")...) {
+		if m, err := spec.ParseMount(text); err == nil && m.GetVolumeSnapshot() != nil {
+			return conn.NeedFeatureLevel(ctx, api, "volume-snapshot", featurelevel.Fifth)
+		}
+	}
 	for _, name := range []string{"update-prepare", "rollback-prepare", "restart-max-delay"} {
 		if c.IsSet(name) {
 			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fourth)

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -57,6 +59,10 @@ func ParseMount(text string) (*modelv1.Mount, error) {
 	if err := joinFaults(faults...); err != nil {
 		return nil, err
 	}
+	if err := volumespec.ValidateSnapshot(m); err != nil {
+		return nil, err
+	}
+	m.ReadOnly = m.ReadOnly || volumespec.IsSnapshot(m)
 	return m, nil
 }
 
@@ -100,6 +106,9 @@ func setMount(m *modelv1.Mount, key, value string, given bool) (err error) {
 		m.VolumeDriver = value
 	case "volume-opt":
 		m.VolumeOptions, err = addOption(m.VolumeOptions, key, value, true)
+	case "volume-snapshot", "volume-snapshot-max-pause", "volume-snapshot-command":
+		m.VolumeSnapshot = cmp.Or(m.VolumeSnapshot, &modelv1.VolumeSnapshot{})
+		err = setSnapshot(m.VolumeSnapshot, key, value)
 	case "consistency": // has an effect only on other systems
 	case "bind-recursive":
 		m.BindRecursion, err = bindRecursion(value)
@@ -111,6 +120,27 @@ func setMount(m *modelv1.Mount, key, value string, given bool) (err error) {
 		return fmt.Errorf("unknown field %s", quote(key))
 	}
 	return err
+}
+
+func setSnapshot(s *modelv1.VolumeSnapshot, key, value string) error {
+	var valid bool
+	switch key {
+	case "volume-snapshot":
+		if s.Method, valid = volumespec.SnapshotMethods[strings.ToLower(value)]; !valid {
+			return fmt.Errorf("%s %s: want freeze, command or none", key, quote(value))
+		}
+	case "volume-snapshot-command":
+		if s.Command, valid = splitWords(value); !valid {
+			return fmt.Errorf("%s: a quote is not closed", key)
+		}
+	default:
+		pause, err := time.ParseDuration(value)
+		if err != nil || pause <= 0 {
+			return fmt.Errorf("%s %s: want a duration above 0, such as 5s", key, quote(value))
+		}
+		s.MaxPause = int64(pause)
+	}
+	return nil
 }
 
 // addOption adds "KEY=VALUE" to options. Without needsValue, "KEY" alone is valid too.

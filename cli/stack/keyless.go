@@ -36,6 +36,9 @@ var keyless = []struct {
 	{field: "template.force", keep: func(next, stored definition) {
 		next.template.Force = stored.template.GetForce()
 	}},
+	{field: "template.container.mounts.volume_snapshot", keep: func(next, stored definition) {
+		servicespec.KeepSnapshots(next.template, stored.template)
+	}},
 	{field: "template.networks", keep: func(next, stored definition) { // a request changes them by name, beside the template
 		next.template.Networks = stored.template.GetNetworks()
 	}},

@@ -63,7 +63,7 @@ func TestAnUnchangedStackChangesNoService(t *testing.T) {
 func TestADeploymentKeepsKeylessFields(t *testing.T) {
 	t.Parallel()
 	for _, row := range keyless {
-		if row.keep == nil {
+		if row.keep == nil || strings.Contains(row.field, ".mounts.") { // fieldAt enters no list
 			continue
 		}
 		t.Run(row.field, func(t *testing.T) {
@@ -88,6 +88,19 @@ func TestADeploymentKeepsKeylessFields(t *testing.T) {
 				t.Errorf("changed file: got %v, want %v", m.Get(f), want)
 			}
 		})
+	}
+}
+
+func TestADeploymentKeepsTheSnapshotOfAMount(t *testing.T) {
+	t.Parallel()
+	s := wanted()
+	s.Spec = &modelv1.ServiceSpec{Name: s.Spec.GetName(), Labels: s.Spec.GetLabels(), Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}}
+	s.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data", ReadOnly: true}}
+	old := stored(t, s)
+	old.Template.Container.Mounts[0].VolumeSnapshot = &modelv1.VolumeSnapshot{Method: modelv1.VolumeSnapshot_METHOD_FREEZE}
+	s.Template.Container.Tty = true
+	if u, err := (&deployment{}).newUpdate(old, s); err != nil || u.request.GetTemplate().GetContainer().GetMounts()[0].GetVolumeSnapshot() == nil {
+		t.Errorf("got the template %v, %v; want it with the snapshot", u.request.GetTemplate(), err)
 	}
 }
 

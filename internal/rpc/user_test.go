@@ -64,7 +64,8 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators, "Control/RotateSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
-	"Control/LoadImage": operators,
+	"Control/ReplaceVolumes": operators,
+	"Control/LoadImage":      operators,
 
 	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/ReserveUnlockKey": rotators, "Control/RotateRoot": rotators,
 

@@ -51,6 +51,7 @@ func Complete(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.Se
 	spec = f.spec(spec)
 	if tpl != nil {
 		f.template(tpl)
+		f.snapshots(tpl.GetContainer().GetMounts(), spec)
 		for _, err := range validateRunnable(tpl, spec) {
 			f.Check(false, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}

@@ -74,13 +74,15 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj userns", check: with((*Check).container),
 	},
 	"Mount": {
-		free:    "target read_only tmpfs_size tmpfs_mode volume_nocopy volume_subpath volume_driver check_options wait_for_pin",
+		free:    "target read_only tmpfs_size tmpfs_mode volume_nocopy volume_subpath volume_driver check_options wait_for_pin volume_snapshot",
 		checked: "type source propagation volume_labels volume_options", refused: "create_source bind_recursion", check: with((*Check).mount),
 	},
-	"Ulimit":      {free: "soft hard", checked: "name", check: with((*Check).ulimit)},
-	"DNSConfig":   {free: "search options", checked: "nameservers", check: with((*Check).nameServers)},
-	"HealthCheck": {free: "test timeout retries start_period", checked: "interval start_interval", check: with((*Check).health)},
-	"Device":      {free: "target permissions", checked: "source", check: with((*Check).device)},
+	// The volume is the team's own, and its node refuses a snapshot if a container of others writes to it.
+	"VolumeSnapshot": {free: "method max_pause command"},
+	"Ulimit":         {free: "soft hard", checked: "name", check: with((*Check).ulimit)},
+	"DNSConfig":      {free: "search options", checked: "nameservers", check: with((*Check).nameServers)},
+	"HealthCheck":    {free: "test timeout retries start_period", checked: "interval start_interval", check: with((*Check).health)},
+	"Device":         {free: "target permissions", checked: "source", check: with((*Check).device)},
 	// The router of a node would hide the addresses of a chosen subnet from all containers.
 	"NetworkSpec": {free: "name internal attachable isolated ipv6", checked: "labels options", refused: "subnets", check: with((*Check).networkSpec)},
 	"FileSpec":    {free: "name template_driver", checked: "labels", check: with((*Check).labelsOf)},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
@@ -448,6 +449,9 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		if run.GetEndedAt() == 0 {
 			in.Kept = append(in.Kept, run.GetRevision())
 		}
+	}
+	if last := servicemode.LastCompleted(sp.service).GetRevision(); len(SnapshotVolumes(sp.snap, sp.service, last, 1)) > 0 {
+		in.Kept = append(in.Kept, last) // it shows which volumes the newest backup has
 	}
 	for r := range sp.snap.Revisions(sp.id) {
 		in.Revisions = append(in.Revisions, r.GetNumber())

@@ -33,7 +33,7 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 			places[i].reason = err.Error()
 			continue
 		}
-		if reason := cmp.Or(sp.awaitedPin(number, r.slot), sp.moving(volumes, o), sp.unknownLocation(volumes, o)); reason != "" {
+		if reason := cmp.Or(sp.awaitedPin(number, r.slot), sp.moving(volumes, o), sp.renaming(volumes), sp.unknownLocation(volumes, o)); reason != "" {
 			places[i].reason = reason
 			o.addRefusal(schedule.Outcome{Reason: reason})
 			continue
@@ -90,6 +90,16 @@ func (sp *servicePlanner) moving(volumes []schedule.Volume, o *outcome) string {
 	return ""
 }
 
+// renaming returns the reason if the node of one of the volumes has yet to give restored data its name, or "".
+func (sp *servicePlanner) renaming(volumes []schedule.Volume) string {
+	for _, v := range volumes {
+		if store.AwaitsRename(sp.snap.Volume(v.ID)) {
+			return fmt.Sprintf("volume %s waits for node %s to finish its restore", v.Name, sp.nodeNameOf(v.Node.Bytes()))
+		}
+	}
+	return ""
+}
+
 // nodeNameOf returns the name of a node, or its id if it was removed.
 func (sp *servicePlanner) nodeNameOf(node []byte) string {
 	if n := sp.snap.Node(idOf(node)); n != nil {
@@ -107,7 +117,8 @@ func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string
 			continue // the scheduler gives the reason
 		}
 		for t := range sp.snap.TasksByNode(v.Node) {
-			if t.Desired > taskstate.Running && !t.Terminal() && !t.Held() && sp.usesVolume(t, v) {
+			stops := t.Desired > taskstate.Running && !t.Terminal() && !t.Held()
+			if stops && sp.usesVolume(t, v) && !HasSnapshot(sp.snap, t, v.Name) {
 				return v.Name, t
 			}
 		}

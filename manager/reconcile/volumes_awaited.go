@@ -43,10 +43,10 @@ func awaitedVolumes(snap *store.Snapshot, job *modelv1.Service, number, slot uin
 	return names
 }
 
-// awaitedPin returns the reason if a new task of a job waits for an operator to pin one of its volumes, or "".
+// awaitedPin returns the reason if a new task of a job waits for the pin or the data of one of its volumes, or "".
 func (sp *servicePlanner) awaitedPin(number, slot uint64) string {
 	if names := awaitedVolumes(sp.snap, sp.service, number, slot); len(names) > 0 {
 		return fmt.Sprintf("volume %s was unpinned; restore its data, then: %s", names[0], phrase.ConfirmPinCommand(names[0]))
 	}
-	return ""
+	return sp.awaitedData(number, slot)
 }

@@ -71,7 +71,13 @@ func (f *Follower) Needs(name string, slots uint64) bool {
 // UserBeforePin returns the newest task of a slot that follows v, if it has used the data without the pin, or nil.
 // After a move of v, that task would seem to have had a volume of its own.
 func (f *Follower) UserBeforePin(v *modelv1.Volume) *store.Task {
+	if v.GetReplacement() != nil {
+		return nil
+	}
 	for slot, t := range f.useOf(v).last {
+		if slices.Contains(SnapshotVolumes(f.snap, f.service, f.service.GetTarget(), slot), v.GetName()) {
+			continue
+		}
 		if onHostOf(f.snap, t, v) && !slices.Contains(t.Volumes, idOf(v.GetId())) && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
 			return t
 		}
@@ -110,6 +116,8 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 		return false
 	}
 	switch use := f.useOf(v); {
+	case volumespec.IsSnapshot(m), v.GetReplacement() != nil: // a restore replaces the data of all that name the volume
+		return true
 	case v.GetConfirmed() && servicemode.IsJob(f.service.GetSpec()) && f.allowsNodeOf(number, v): // it has waited for this pin
 		return true
 	case use.own:
@@ -195,9 +203,10 @@ func (f *Follower) keepsOwnData(t *store.Task, v *modelv1.Volume) bool {
 
 // HasOwnData reports whether t, whose mount names v, is on another node with a volume of its own. That is not so
 // if v has moved away from there, if that host has joined again as the node of v, or if an operator has given up
-// that data by ending its pin.
+// that data by ending its pin or by a restore.
 func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return IsAwayFrom(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil })
+	replaced := v.GetReplacement() != nil && t.Slot != 0
+	return !replaced && IsAwayFrom(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil })
 }
 
 // IsAwayFrom reports whether t, whose mount names v, is on another host and has not got v.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -113,9 +114,9 @@ func (sp *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome)
 	return ""
 }
 
-// searchTime is the time after a restore in which operators look for missing hosts, and repeat the changes that
-// the backup lacks. A service can need a volume only after such a change, for example if it has more replicas.
-const searchTime = 7 * 24 * time.Hour
+// searchTime covers the changes that operators repeat after a restore. A service can need a volume only after such a
+// change, for example if it has more replicas.
+const searchTime = store.SearchTime
 
 // mayHaveLostData reports whether a pinned volume that the state does not know can have data on a host that does not
 // report it. That is so if the service is older than the restore. silent are the nodes that may have volumes.

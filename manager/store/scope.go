@@ -142,7 +142,9 @@ func (tx *Tx) mayWrite(key []byte) bool {
 	if before == "" {
 		return tx.scope.owns(after) || tx.state.network(key).GetSpec().GetName() == clusterspec.IsolatedNetwork
 	}
-	return tx.scope.owns(before) && (after == "" || after == before)
+	keepsName := after == "" || after == before
+	replaces := tx.state.volume(key).GetReplacement() != nil && tx.TeamOf(after) == tx.TeamOf(before)
+	return tx.scope.owns(before) && (keepsName || replaces)
 }
 
 // objectOfOperation returns the id of the object that an operation writes, or nil if teams may not use the operation.

@@ -54,6 +54,11 @@ func volumeChange(v *modelv1.Volume) Change { return Change{Kind: KindVolume, Ke
 // IsMoving reports whether a command moves the volume to another node at a time.
 func IsMoving(v *modelv1.Volume, now time.Time) bool { return v.GetMove().GetUntil() > now.UnixNano() }
 
+// AwaitsRename reports whether v, which can be nil, has replaced a volume, and its node has not confirmed the new name yet.
+func AwaitsRename(v *modelv1.Volume) bool {
+	return v.GetReplacement() != nil && !v.GetReplacement().GetRenamed()
+}
+
 // putVolume writes a pinned volume. Its name never changes, and only the end of a move changes its node.
 // Neither a removal nor a move starts while a task uses the volume.
 func (s *state) putVolume(v *modelv1.Volume) *Conflict {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -94,7 +95,8 @@ func (s *state) findVolume(n *modelv1.Node, name string, x []byte, first bool) {
 	v := (&Snapshot{state: s}).VolumeByName(name)
 	moved := v != nil && bytes.Equal(v.GetId(), x)
 	// The pin in the backup has ended since, and n has got a new one.
-	replaced := !first && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && featurelevel.OfCluster(s.cluster) >= featurelevel.Third
+	newer := !first || s.mayBeRestoredData(name, x)
+	replaced := newer && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && featurelevel.OfCluster(s.cluster) >= featurelevel.Third
 	switch {
 	case v == nil && s.volume(x) == nil:
 		// A conflict means that the id is invalid. The node then keeps the data, and no task gets it.
@@ -107,6 +109,24 @@ func (s *state) findVolume(n *modelv1.Node, name string, x []byte, first bool) {
 		v.Found, v.AlsoOn = true, append(v.AlsoOn, n.GetId())
 		_ = s.putVolume(v) // its name and node are unchanged, so there is no conflict
 	}
+}
+
+// SearchTime is the time after a restore of the swarm in which operators look for missing hosts, and repeat the changes
+// that the backup lacks.
+const SearchTime = 7 * 24 * time.Hour
+
+// mayBeRestoredData reports whether the data x of a new node can have replaced the volume with the name after the backup
+// of the state. It is older if a node had it under this name at the time of that backup.
+func (s *state) mayBeRestoredData(name string, x []byte) bool {
+	if featurelevel.OfCluster(s.cluster) < featurelevel.Fifth || s.now-s.cluster.GetHistoryAt() > int64(SearchTime) {
+		return false
+	}
+	for n := range s.nodes.all() {
+		if bytes.Equal(n.GetDescription().GetVolumes()[name], x) {
+			return false
+		}
+	}
+	return true
 }
 
 // lists reports whether a node with this description has the data of v.

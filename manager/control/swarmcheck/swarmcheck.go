@@ -51,6 +51,8 @@ func checks(replaced floating.Replaced) []check {
 		{"team-root", high, "the operators of these teams may be able to become root on their nodes", teamRoot},
 		{"login-rules", high, "a token that matches one of these rules gives control of the whole swarm", loginRules},
 		{"backup", high, "if the managers are lost, so are all services and secrets", backup},
+		{"overdue-volume-backups", high, "the loss of one disk loses all changes of these volumes since their last backup", overdueVolumeBackups},
+		{"volume-backups", high, "the loss of one disk loses the data of these volumes", volumeBackups},
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},

@@ -51,6 +51,7 @@ var openMethods = map[string]string{
 	"RotateConfig": `ref: "shop_conf" data: "a"`, "RemoveConfig": `ref: "shop_idle"`,
 	"CreateVolume": `name: "shop_new" node: "dev02"`, "ListVolumes": "", "GetVolume": `ref: "shop_data"`, "RemoveVolume": `ref: "shop_data"`,
 	"MoveVolume": `ref: "shop_idle" node: "dev03"`, "UnpinVolume": `ref: "shop_idle"`,
+	"ReplaceVolumes": `sources {key: "shop_new" value: "shop_idle"} node: "dev02"`,
 }
 
 // TestNoMethodShowsOrChangesAnotherTeam sends each request to two swarms, of which only one has the team bank.
@@ -59,6 +60,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
 		alone := w.freeze()

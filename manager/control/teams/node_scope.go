@@ -31,6 +31,9 @@ var nodeRequests = map[dispatchv1.StreamKind]func(NodeScope, proto.Message) bool
 	dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME: when(func(s NodeScope, r *dispatchv1.ReceiveVolumeRequest) bool {
 		return s.hasVolume(r.GetVolume())
 	}),
+	dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME: when(func(s NodeScope, r *dispatchv1.RenameVolumeRequest) bool {
+		return s.hasVolume(r) && s.InScope(r.GetSource()) && s.InScope(r.GetKeepAs())
+	}),
 	dispatchv1.StreamKind_STREAM_KIND_STATS: when(func(s NodeScope, r *controlv1.NodeStatsRequest) bool {
 		return !r.GetNode() && !slices.ContainsFunc(r.GetTasks(), s.hidesTask)
 	}),

@@ -41,7 +41,8 @@ func TestEachKindOfRequestToANodeIsClosedOrLimitedToTheTeam(t *testing.T) {
 				"PROCESSES": &controlv1.ListProcessesRequest{Ref: t.ID.String()}, "STATS": &controlv1.NodeStatsRequest{Tasks: [][]byte{t.ID.Bytes()}},
 				"READ_LOGS":     &localv1.ReadLogsRequest{Tasks: []*localv1.LogPosition{{Task: t.ID.Bytes()}}},
 				"CREATE_VOLUME": &dispatchv1.CreateVolumeRequest{Name: name}, "REMOVE_VOLUME": &dispatchv1.RemoveVolumeRequest{Name: name},
-				"SEND_VOLUME": &dispatchv1.SendVolumeRequest{Name: name}, "RECEIVE_VOLUME": &dispatchv1.ReceiveVolumeRequest{Volume: &modelv1.NodeVolume{Name: name}},
+				"RENAME_VOLUME": &dispatchv1.RenameVolumeRequest{Name: "shop_db", Source: name, KeepAs: "shop_old"},
+				"SEND_VOLUME":   &dispatchv1.SendVolumeRequest{Name: name}, "RECEIVE_VOLUME": &dispatchv1.ReceiveVolumeRequest{Volume: &modelv1.NodeVolume{Name: name}},
 			}
 		}
 		scope := teams.NodeScope{Snapshot: shop}

@@ -69,6 +69,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		}
 	}
 	addNamingServices(snap, resp.GetVolumes()...)
+	addBackups(snap, resp.GetVolumes()...)
 	resp.Warnings = warnings
 	return resp, nil
 }
@@ -142,6 +143,8 @@ func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *co
 	switch {
 	case n == nil:
 		view.Fault = "its node was removed from the swarm"
+	case store.AwaitsRename(v):
+		view.Fault = "node " + display.NodeName(n) + " has not finished its restore"
 	case v.GetUsed() && !v.GetRemoving():
 		view.Fault = missingOn(n)
 	}
@@ -165,6 +168,9 @@ func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *c
 	view.Services = volumeUsers(snap, n.GetId(), v)
 	pinned := snap.VolumeByName(v.GetName())
 	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
+	if view.Pinned && pinned.GetReplacement() != nil { // the node has the labels of the source
+		v.Labels = pinned.GetLabels()
+	}
 	// The services also wait for the data on a host that has joined again, while the pin is on its former record.
 	if view.Pinned || succeedsNodeOf(snap, n, pinned) {
 		view.Services = append(view.Services, servicesPinnedTo(snap, pinned)...)

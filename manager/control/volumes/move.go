@@ -47,7 +47,7 @@ type volumeMove struct {
 
 // MoveVolume moves a pinned volume to another node. The first request starts the move. Each further one
 // continues it and returns after a few seconds. Package agent/volume describes the steps. While tasks with the
-// volume are stopping, the move does not start, and the warning of the response names what it waits for.
+// volume are stopping or back it up, the move does not start, and the warning of the response names what it waits for.
 func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeRequest) (*controlv1.MoveVolumeResponse, error) {
 	snap := s.snapshot()
 	if err := s.checkVolumes(snap); err != nil {
@@ -181,7 +181,7 @@ func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 	for t := range snap.TasksByNode(idOf(v.GetNode())) {
 		switch {
 		case t.Terminal() || !mountsVolume(snap, t, v):
-		case !isMeantToStop(snap, t):
+		case !isMeantToStop(snap, t) && !reconcile.HasSnapshot(snap, t, v.GetName()):
 			return refuseRunning(snap, v.GetName(), t)
 		default:
 			stopping = t
@@ -211,12 +211,15 @@ func isMeantToStop(snap *store.Snapshot, t *store.Task) bool {
 	return t.Desired > taskstate.Complete || svc.GetRemoving() || replicated != nil && replicated.GetReplicas() == 0
 }
 
-// A stoppingTaskError delays a move. Its text names what the move waits for.
+// A stoppingTaskError delays a move or a replacement. Its text names what the request waits for.
 type stoppingTaskError string
 
 func (s stoppingTaskError) Error() string { return string(s) }
 
 func awaitTask(snap *store.Snapshot, t *store.Task) error {
+	if !isMeantToStop(snap, t) {
+		return stoppingTaskError(fmt.Sprintf("the run of job %s to end", snap.Service(t.Service).GetSpec().GetName()))
+	}
 	return stoppingTaskError(fmt.Sprintf("task %s of service %s to stop", t.ID.Short(), snap.Service(t.Service).GetSpec().GetName()))
 }
 

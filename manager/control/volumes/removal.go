@@ -28,7 +28,7 @@ const removalTime = 30 * time.Second
 
 // KeepVolumes corrects the records of pinned volumes that no request will change. The leader calls it.
 func (s *Server) KeepVolumes(ctx context.Context) error {
-	return errors.Join(s.mergeVolumeCopies(ctx), s.endVolumeRemovals(ctx))
+	return errors.Join(s.mergeVolumeCopies(ctx), s.endVolumeRemovals(ctx), s.finishReplacements(ctx))
 }
 
 // endVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.

@@ -173,11 +173,11 @@ func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPin
 }
 
 // slotMounts returns the names of the volumes that a service has in the slots, with their mounts. A name without placeholders
-// occurs only once for each mount.
+// occurs only once for each mount. Snapshots do not count, because they leave no data.
 func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[string, *modelv1.Mount] {
 	return func(yield func(string, *modelv1.Mount) bool) {
 		for _, m := range v.GetTemplate().GetContainer().GetMounts() {
-			if !featurelevel.IsVolume(m) {
+			if !featurelevel.IsVolume(m) || volumespec.IsSnapshot(m) {
 				continue
 			}
 			for slot := range slots {

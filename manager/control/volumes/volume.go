@@ -128,6 +128,9 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 			return teams.Admit(tx, "volume", chosen.GetName())
 		case mayChoose(tx.Snapshot, v, n):
 			chosen.Moved = v.GetMoved() || hasOtherCopy(tx.Snapshot, v, n)
+			if idOf(v.GetId()) == x && v.GetReplacement() != nil {
+				chosen.Replacement, chosen.Labels = v.GetReplacement(), v.GetLabels()
+			}
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
 		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
 			v = proto.CloneOf(v)
@@ -168,6 +171,7 @@ func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest)
 		return nil, err
 	}
 	addNamingServices(snap, v)
+	addBackups(snap, v)
 	return &controlv1.GetVolumeResponse{Volume: v}, nil
 }
 

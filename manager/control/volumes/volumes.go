@@ -8,7 +8,7 @@
 // Invariants:
 //
 //   - The managers search the nodes for the data of a name before they pin it, unless the last task shows where it is.
-//   - Only the request of an operator deletes data.
+//   - Only the request of an operator deletes data. A replacement deletes none.
 package volumes
 
 import (

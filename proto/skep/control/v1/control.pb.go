@@ -9914,7 +9914,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xdba\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xe0b\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -9995,7 +9995,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x10\x01(\x022\x0fremove a volumeH\x01\x12s\n" +
 	"\n" +
 	"MoveVolume\x12\".skep.control.v1.MoveVolumeRequest\x1a#.skep.control.v1.MoveVolumeResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\rmove a volumeH\x01\x12w\n" +
+	"\x01\x05\x10\x01(\x022\rmove a volumeH\x01\x12\x82\x01\n" +
+	"\x0eReplaceVolumes\x12&.skep.control.v1.ReplaceVolumesRequest\x1a'.skep.control.v1.ReplaceVolumesResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10restore a volumeH\x01\x12w\n" +
 	"\vUnpinVolume\x12#.skep.control.v1.UnpinVolumeRequest\x1a$.skep.control.v1.UnpinVolumeResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x0eunpin a volumeH\x01\x12{\n" +
 	"\fCreateConfig\x12$.skep.control.v1.CreateConfigRequest\x1a%.skep.control.v1.CreateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
@@ -10349,76 +10351,78 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*GetVolumeRequest)(nil),                // 192: skep.control.v1.GetVolumeRequest
 	(*RemoveVolumeRequest)(nil),             // 193: skep.control.v1.RemoveVolumeRequest
 	(*MoveVolumeRequest)(nil),               // 194: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 195: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),             // 196: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 197: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 198: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 199: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 200: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 201: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 202: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),                 // 203: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 204: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 205: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 206: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 207: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 208: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 209: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 210: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 211: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 212: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 213: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 214: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 215: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 216: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 217: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 218: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 219: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 220: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 221: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 222: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 223: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 224: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 225: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 226: skep.control.v1.RemoveLoginRuleRequest
-	(*BalanceServicesResponse)(nil),         // 227: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 228: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 229: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),            // 230: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 231: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 232: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 233: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 234: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),            // 235: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 236: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 237: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 238: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 239: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 240: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 241: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),                // 242: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 243: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 244: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 245: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 246: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 247: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 248: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 249: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 250: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 251: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 252: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 253: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 254: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 255: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 256: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 257: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 258: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 259: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 260: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 261: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 262: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 263: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 264: skep.control.v1.RemoveLoginRuleResponse
+	(*ReplaceVolumesRequest)(nil),           // 195: skep.control.v1.ReplaceVolumesRequest
+	(*UnpinVolumeRequest)(nil),              // 196: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),             // 197: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 198: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 199: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 200: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 201: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 202: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 203: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),                 // 204: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 205: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 206: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 207: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 208: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 209: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 210: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 211: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 212: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 213: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 214: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 215: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 216: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 217: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 218: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 219: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 220: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 221: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 222: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 223: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 224: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 225: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 226: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 227: skep.control.v1.RemoveLoginRuleRequest
+	(*BalanceServicesResponse)(nil),         // 228: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 229: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 230: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),            // 231: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 232: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 233: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 234: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 235: skep.control.v1.ReplaceVolumesResponse
+	(*UnpinVolumeResponse)(nil),             // 236: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),            // 237: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 238: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 239: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 240: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 241: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 242: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 243: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),                // 244: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 245: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 246: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 247: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 248: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 249: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 250: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 251: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 252: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 253: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 254: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 255: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 256: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 257: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 258: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 259: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 260: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 261: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 262: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 263: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 264: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 265: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 266: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10590,172 +10594,174 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	192, // 166: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
 	193, // 167: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
 	194, // 168: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	195, // 169: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	80,  // 170: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	82,  // 171: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	84,  // 172: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	86,  // 173: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	196, // 174: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	88,  // 175: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	90,  // 176: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	197, // 177: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	198, // 178: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	199, // 179: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	200, // 180: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	201, // 181: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	93,  // 182: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	202, // 183: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	203, // 184: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	204, // 185: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	205, // 186: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	206, // 187: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	207, // 188: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	208, // 189: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	95,  // 190: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	209, // 191: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	103, // 192: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	105, // 193: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	107, // 194: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	109, // 195: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	111, // 196: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	113, // 197: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	115, // 198: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	117, // 199: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	119, // 200: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	121, // 201: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	123, // 202: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	125, // 203: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	127, // 204: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	129, // 205: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	97,  // 206: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	131, // 207: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	133, // 208: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	135, // 209: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	137, // 210: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 211: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 212: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 213: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 214: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 215: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	210, // 216: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	211, // 217: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	212, // 218: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	213, // 219: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	214, // 220: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	215, // 221: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	216, // 222: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	217, // 223: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	218, // 224: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	219, // 225: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	220, // 226: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	221, // 227: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	222, // 228: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	223, // 229: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	224, // 230: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	225, // 231: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	226, // 232: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 233: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 234: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 235: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 236: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 237: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 238: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	35,  // 239: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	37,  // 240: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	39,  // 241: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	41,  // 242: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	46,  // 243: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	48,  // 244: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	51,  // 245: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	55,  // 246: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	57,  // 247: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	59,  // 248: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	43,  // 249: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	145, // 250: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	61,  // 251: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	227, // 252: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	228, // 253: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	63,  // 254: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	65,  // 255: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	67,  // 256: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	69,  // 257: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	71,  // 258: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	73,  // 259: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	75,  // 260: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	77,  // 261: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	229, // 262: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	79,  // 263: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	230, // 264: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	33,  // 265: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	231, // 266: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	232, // 267: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	233, // 268: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	234, // 269: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	81,  // 270: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	83,  // 271: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	85,  // 272: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	87,  // 273: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	235, // 274: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	89,  // 275: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	91,  // 276: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	236, // 277: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	237, // 278: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	238, // 279: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	239, // 280: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	240, // 281: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	94,  // 282: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	241, // 283: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	242, // 284: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	243, // 285: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	244, // 286: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	245, // 287: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	246, // 288: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	247, // 289: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	96,  // 290: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	248, // 291: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	104, // 292: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	106, // 293: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	108, // 294: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	110, // 295: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	112, // 296: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	114, // 297: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	116, // 298: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	118, // 299: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	120, // 300: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	122, // 301: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	124, // 302: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	126, // 303: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	128, // 304: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	130, // 305: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	99,  // 306: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	132, // 307: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	134, // 308: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 309: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	139, // 310: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 311: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 312: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 313: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 314: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 315: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	249, // 316: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	250, // 317: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	251, // 318: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	252, // 319: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	253, // 320: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	254, // 321: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	255, // 322: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	102, // 323: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	256, // 324: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	257, // 325: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	258, // 326: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	259, // 327: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	260, // 328: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	261, // 329: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	262, // 330: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	263, // 331: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	264, // 332: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	233, // [233:333] is the sub-list for method output_type
-	133, // [133:233] is the sub-list for method input_type
+	195, // 169: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	196, // 170: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	80,  // 171: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	82,  // 172: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	84,  // 173: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	86,  // 174: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	197, // 175: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	88,  // 176: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	90,  // 177: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	198, // 178: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	199, // 179: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	200, // 180: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	201, // 181: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	202, // 182: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	93,  // 183: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	203, // 184: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	204, // 185: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	205, // 186: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	206, // 187: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	207, // 188: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	208, // 189: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	209, // 190: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	95,  // 191: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	210, // 192: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	103, // 193: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	105, // 194: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	107, // 195: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	109, // 196: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	111, // 197: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	113, // 198: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	115, // 199: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	117, // 200: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	119, // 201: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	121, // 202: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	123, // 203: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	125, // 204: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	127, // 205: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	129, // 206: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	97,  // 207: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	131, // 208: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	133, // 209: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	135, // 210: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	137, // 211: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 212: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 213: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 214: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 215: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 216: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	211, // 217: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	212, // 218: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	213, // 219: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	214, // 220: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	215, // 221: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	216, // 222: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	217, // 223: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	218, // 224: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	219, // 225: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	220, // 226: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	221, // 227: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	222, // 228: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	223, // 229: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	224, // 230: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	225, // 231: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	226, // 232: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	227, // 233: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 234: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 235: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 236: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 237: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 238: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 239: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	35,  // 240: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	37,  // 241: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	39,  // 242: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	41,  // 243: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	46,  // 244: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	48,  // 245: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	51,  // 246: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	55,  // 247: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	57,  // 248: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	59,  // 249: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	43,  // 250: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	145, // 251: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	61,  // 252: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	228, // 253: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	229, // 254: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	63,  // 255: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	65,  // 256: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	67,  // 257: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	69,  // 258: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	71,  // 259: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	73,  // 260: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	75,  // 261: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	77,  // 262: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	230, // 263: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	79,  // 264: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	231, // 265: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	33,  // 266: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	232, // 267: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	233, // 268: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	234, // 269: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	235, // 270: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	236, // 271: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	81,  // 272: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	83,  // 273: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	85,  // 274: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	87,  // 275: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	237, // 276: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	89,  // 277: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	91,  // 278: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	238, // 279: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	239, // 280: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	240, // 281: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	241, // 282: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	242, // 283: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	94,  // 284: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	243, // 285: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	244, // 286: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	245, // 287: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	246, // 288: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	247, // 289: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	248, // 290: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	249, // 291: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	96,  // 292: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	250, // 293: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	104, // 294: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	106, // 295: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	108, // 296: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	110, // 297: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	112, // 298: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	114, // 299: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	116, // 300: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	118, // 301: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	120, // 302: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	122, // 303: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	124, // 304: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	126, // 305: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	128, // 306: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	130, // 307: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	99,  // 308: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	132, // 309: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	134, // 310: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 311: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	139, // 312: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 313: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 314: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 315: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 316: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 317: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	251, // 318: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	252, // 319: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	253, // 320: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	254, // 321: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	255, // 322: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	256, // 323: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	257, // 324: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	102, // 325: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	258, // 326: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	259, // 327: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	260, // 328: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	261, // 329: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	262, // 330: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	263, // 331: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	264, // 332: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	265, // 333: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	266, // 334: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	234, // [234:335] is the sub-list for method output_type
+	133, // [133:234] is the sub-list for method input_type
 	133, // [133:133] is the sub-list for extension type_name
 	133, // [133:133] is the sub-list for extension extendee
 	0,   // [0:133] is the sub-list for field type_name

@@ -63,6 +63,7 @@ const (
 	Control_GetVolume_FullMethodName               = "/skep.control.v1.Control/GetVolume"
 	Control_RemoveVolume_FullMethodName            = "/skep.control.v1.Control/RemoveVolume"
 	Control_MoveVolume_FullMethodName              = "/skep.control.v1.Control/MoveVolume"
+	Control_ReplaceVolumes_FullMethodName          = "/skep.control.v1.Control/ReplaceVolumes"
 	Control_UnpinVolume_FullMethodName             = "/skep.control.v1.Control/UnpinVolume"
 	Control_CreateConfig_FullMethodName            = "/skep.control.v1.Control/CreateConfig"
 	Control_ListConfigs_FullMethodName             = "/skep.control.v1.Control/ListConfigs"
@@ -197,6 +198,8 @@ type ControlClient interface {
 	RemoveVolume(ctx context.Context, in *RemoveVolumeRequest, opts ...grpc.CallOption) (*RemoveVolumeResponse, error)
 	// Moves a pinned volume that no task uses to another node.
 	MoveVolume(ctx context.Context, in *MoveVolumeRequest, opts ...grpc.CallOption) (*MoveVolumeResponse, error)
+	// Gives pinned volumes the names of others, whose data stays. It is the last step of a restore, and may be repeated.
+	ReplaceVolumes(ctx context.Context, in *ReplaceVolumesRequest, opts ...grpc.CallOption) (*ReplaceVolumesResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(ctx context.Context, in *UnpinVolumeRequest, opts ...grpc.CallOption) (*UnpinVolumeResponse, error)
 	// Creates a config. It is like a secret, but users can read its data.
@@ -688,6 +691,16 @@ func (c *controlClient) MoveVolume(ctx context.Context, in *MoveVolumeRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MoveVolumeResponse)
 	err := c.cc.Invoke(ctx, Control_MoveVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ReplaceVolumes(ctx context.Context, in *ReplaceVolumesRequest, opts ...grpc.CallOption) (*ReplaceVolumesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReplaceVolumesResponse)
+	err := c.cc.Invoke(ctx, Control_ReplaceVolumes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1483,6 +1496,8 @@ type ControlServer interface {
 	RemoveVolume(context.Context, *RemoveVolumeRequest) (*RemoveVolumeResponse, error)
 	// Moves a pinned volume that no task uses to another node.
 	MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeResponse, error)
+	// Gives pinned volumes the names of others, whose data stays. It is the last step of a restore, and may be repeated.
+	ReplaceVolumes(context.Context, *ReplaceVolumesRequest) (*ReplaceVolumesResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error)
 	// Creates a config. It is like a secret, but users can read its data.
@@ -1727,6 +1742,9 @@ func (UnimplementedControlServer) RemoveVolume(context.Context, *RemoveVolumeReq
 }
 func (UnimplementedControlServer) MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MoveVolume not implemented")
+}
+func (UnimplementedControlServer) ReplaceVolumes(context.Context, *ReplaceVolumesRequest) (*ReplaceVolumesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReplaceVolumes not implemented")
 }
 func (UnimplementedControlServer) UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnpinVolume not implemented")
@@ -2585,6 +2603,24 @@ func _Control_MoveVolume_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).MoveVolume(ctx, req.(*MoveVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ReplaceVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReplaceVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ReplaceVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ReplaceVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ReplaceVolumes(ctx, req.(*ReplaceVolumesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3802,6 +3838,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MoveVolume",
 			Handler:    _Control_MoveVolume_Handler,
+		},
+		{
+			MethodName: "ReplaceVolumes",
+			Handler:    _Control_ReplaceVolumes_Handler,
 		},
 		{
 			MethodName: "UnpinVolume",

@@ -34,7 +34,9 @@ type VolumeView struct {
 	Services []string `protobuf:"bytes,5,rep,name=services,proto3" json:"services,omitempty"`
 	// Reason why the node does not offer the data of a pinned volume. Empty: it does, or the volume has
 	// none yet.
-	Fault         string `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"`
+	Fault string `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"`
+	// Absent: no job backs up the volume.
+	Backup        *VolumeBackup `protobuf:"bytes,7,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,6 +113,77 @@ func (x *VolumeView) GetFault() string {
 	return ""
 }
 
+func (x *VolumeView) GetBackup() *VolumeBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+// VolumeBackup describes the job that has the newest backup of a pinned volume.
+type VolumeBackup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the job.
+	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// Time since the start of its last completed run with the volume, in nanoseconds. Absent: none has completed.
+	Age *int64 `protobuf:"varint,2,opt,name=age,proto3,oneof" json:"age,omitempty"`
+	// Two scheduled times have passed without a completed run, or the job has no schedule.
+	Overdue       bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeBackup) Reset() {
+	*x = VolumeBackup{}
+	mi := &file_skep_control_v1_volume_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeBackup) ProtoMessage() {}
+
+func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_volume_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeBackup.ProtoReflect.Descriptor instead.
+func (*VolumeBackup) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VolumeBackup) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetAge() int64 {
+	if x != nil && x.Age != nil {
+		return *x.Age
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
 type CreateVolumeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -128,7 +201,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -140,7 +213,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -153,7 +226,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{1}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CreateVolumeRequest) GetRequestId() []byte {
@@ -209,7 +282,7 @@ type CreateVolumeResponse struct {
 
 func (x *CreateVolumeResponse) Reset() {
 	*x = CreateVolumeResponse{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -221,7 +294,7 @@ func (x *CreateVolumeResponse) String() string {
 func (*CreateVolumeResponse) ProtoMessage() {}
 
 func (x *CreateVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -234,7 +307,7 @@ func (x *CreateVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CreateVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{2}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CreateVolumeResponse) GetVolume() *VolumeView {
@@ -262,7 +335,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[3]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +347,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[3]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +360,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{3}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetVolumeRequest) GetRef() string {
@@ -306,7 +379,7 @@ type GetVolumeResponse struct {
 
 func (x *GetVolumeResponse) Reset() {
 	*x = GetVolumeResponse{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[4]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +391,7 @@ func (x *GetVolumeResponse) String() string {
 func (*GetVolumeResponse) ProtoMessage() {}
 
 func (x *GetVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[4]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +404,7 @@ func (x *GetVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeResponse.ProtoReflect.Descriptor instead.
 func (*GetVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{4}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetVolumeResponse) GetVolume() *VolumeView {
@@ -351,7 +424,7 @@ type RemoveVolumeRequest struct {
 
 func (x *RemoveVolumeRequest) Reset() {
 	*x = RemoveVolumeRequest{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[5]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +436,7 @@ func (x *RemoveVolumeRequest) String() string {
 func (*RemoveVolumeRequest) ProtoMessage() {}
 
 func (x *RemoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[5]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +449,7 @@ func (x *RemoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{5}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RemoveVolumeRequest) GetRequestId() []byte {
@@ -401,7 +474,7 @@ type RemoveVolumeResponse struct {
 
 func (x *RemoveVolumeResponse) Reset() {
 	*x = RemoveVolumeResponse{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[6]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -413,7 +486,7 @@ func (x *RemoveVolumeResponse) String() string {
 func (*RemoveVolumeResponse) ProtoMessage() {}
 
 func (x *RemoveVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[6]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -426,7 +499,7 @@ func (x *RemoveVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{6}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{7}
 }
 
 // MoveVolumeRequest moves the data of a pinned volume to another node. The client repeats the request until
@@ -444,7 +517,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[7]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +529,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[7]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +542,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{7}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MoveVolumeRequest) GetRequestId() []byte {
@@ -506,7 +579,7 @@ type MoveVolumeResponse struct {
 
 func (x *MoveVolumeResponse) Reset() {
 	*x = MoveVolumeResponse{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[8]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +591,7 @@ func (x *MoveVolumeResponse) String() string {
 func (*MoveVolumeResponse) ProtoMessage() {}
 
 func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[8]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +604,7 @@ func (x *MoveVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeResponse.ProtoReflect.Descriptor instead.
 func (*MoveVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{8}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MoveVolumeResponse) GetDone() bool {
@@ -565,7 +638,7 @@ type UnpinVolumeRequest struct {
 
 func (x *UnpinVolumeRequest) Reset() {
 	*x = UnpinVolumeRequest{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[9]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +650,7 @@ func (x *UnpinVolumeRequest) String() string {
 func (*UnpinVolumeRequest) ProtoMessage() {}
 
 func (x *UnpinVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[9]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +663,7 @@ func (x *UnpinVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnpinVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UnpinVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{9}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UnpinVolumeRequest) GetRequestId() []byte {
@@ -616,7 +689,7 @@ type UnpinVolumeResponse struct {
 
 func (x *UnpinVolumeResponse) Reset() {
 	*x = UnpinVolumeResponse{}
-	mi := &file_skep_control_v1_volume_proto_msgTypes[10]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +701,7 @@ func (x *UnpinVolumeResponse) String() string {
 func (*UnpinVolumeResponse) ProtoMessage() {}
 
 func (x *UnpinVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_volume_proto_msgTypes[10]
+	mi := &file_skep_control_v1_volume_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,10 +714,162 @@ func (x *UnpinVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnpinVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UnpinVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{10}
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UnpinVolumeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+type ReplaceVolumesRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The pinned volumes with the new data, by the name that each one gets. One entry replaces them all.
+	Sources map[string]string `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Ref of the node of the sources.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// Refs of nodes that the caller has switched off. A silent node that may still run a task with a replaced volume must be
+	// among them, unless the service is exclusive.
+	HostsOff []string `protobuf:"bytes,4,rep,name=hosts_off,json=hostsOff,proto3" json:"hosts_off,omitempty"`
+	// Refuse the request if a volume has one of the new names.
+	OnlyNew bool `protobuf:"varint,5,opt,name=only_new,json=onlyNew,proto3" json:"only_new,omitempty"`
+	// Only check the request. The sources need not exist yet.
+	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceVolumesRequest) Reset() {
+	*x = ReplaceVolumesRequest{}
+	mi := &file_skep_control_v1_volume_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceVolumesRequest) ProtoMessage() {}
+
+func (x *ReplaceVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_volume_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceVolumesRequest.ProtoReflect.Descriptor instead.
+func (*ReplaceVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReplaceVolumesRequest) GetRequestId() []byte {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+func (x *ReplaceVolumesRequest) GetSources() map[string]string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+func (x *ReplaceVolumesRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ReplaceVolumesRequest) GetHostsOff() []string {
+	if x != nil {
+		return x.HostsOff
+	}
+	return nil
+}
+
+func (x *ReplaceVolumesRequest) GetOnlyNew() bool {
+	if x != nil {
+		return x.OnlyNew
+	}
+	return false
+}
+
+func (x *ReplaceVolumesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type ReplaceVolumesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the request waits for, as text. The caller repeats it until this is empty.
+	Awaited string `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// The volumes with the former data, as NODE/NAME.
+	Kept          []string `protobuf:"bytes,2,rep,name=kept,proto3" json:"kept,omitempty"`
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceVolumesResponse) Reset() {
+	*x = ReplaceVolumesResponse{}
+	mi := &file_skep_control_v1_volume_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceVolumesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceVolumesResponse) ProtoMessage() {}
+
+func (x *ReplaceVolumesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_volume_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceVolumesResponse.ProtoReflect.Descriptor instead.
+func (*ReplaceVolumesResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ReplaceVolumesResponse) GetAwaited() string {
+	if x != nil {
+		return x.Awaited
+	}
+	return ""
+}
+
+func (x *ReplaceVolumesResponse) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *ReplaceVolumesResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
 	}
@@ -655,7 +880,7 @@ var File_skep_control_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/volume.proto\"\xba\x01\n" +
+	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/volume.proto\"\xf1\x01\n" +
 	"\n" +
 	"VolumeView\x121\n" +
 	"\x06volume\x18\x01 \x01(\v2\x19.skep.model.v1.NodeVolumeR\x06volume\x12\x12\n" +
@@ -663,7 +888,13 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\tnode_name\x18\x03 \x01(\tR\bnodeName\x12\x16\n" +
 	"\x06pinned\x18\x04 \x01(\bR\x06pinned\x12\x1a\n" +
 	"\bservices\x18\x05 \x03(\tR\bservices\x12\x14\n" +
-	"\x05fault\x18\x06 \x01(\tR\x05fault\"\x82\x03\n" +
+	"\x05fault\x18\x06 \x01(\tR\x05fault\x125\n" +
+	"\x06backup\x18\a \x01(\v2\x1d.skep.control.v1.VolumeBackupR\x06backup\"Y\n" +
+	"\fVolumeBackup\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x15\n" +
+	"\x03age\x18\x02 \x01(\x03H\x00R\x03age\x88\x01\x01\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\bR\aoverdueB\x06\n" +
+	"\x04_age\"\x82\x03\n" +
 	"\x13CreateVolumeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
@@ -704,7 +935,22 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"1\n" +
 	"\x13UnpinVolumeResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarningsB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xa6\x02\n" +
+	"\x15ReplaceVolumesRequest\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12M\n" +
+	"\asources\x18\x02 \x03(\v23.skep.control.v1.ReplaceVolumesRequest.SourcesEntryR\asources\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12\x1b\n" +
+	"\thosts_off\x18\x04 \x03(\tR\bhostsOff\x12\x19\n" +
+	"\bonly_new\x18\x05 \x01(\bR\aonlyNew\x12\x17\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x1a:\n" +
+	"\fSourcesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
+	"\x16ReplaceVolumesResponse\x12\x18\n" +
+	"\aawaited\x18\x01 \x01(\tR\aawaited\x12\x12\n" +
+	"\x04kept\x18\x02 \x03(\tR\x04kept\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarningsB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_volume_proto_rawDescOnce sync.Once
@@ -718,34 +964,40 @@ func file_skep_control_v1_volume_proto_rawDescGZIP() []byte {
 	return file_skep_control_v1_volume_proto_rawDescData
 }
 
-var file_skep_control_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_skep_control_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_skep_control_v1_volume_proto_goTypes = []any{
-	(*VolumeView)(nil),           // 0: skep.control.v1.VolumeView
-	(*CreateVolumeRequest)(nil),  // 1: skep.control.v1.CreateVolumeRequest
-	(*CreateVolumeResponse)(nil), // 2: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeRequest)(nil),     // 3: skep.control.v1.GetVolumeRequest
-	(*GetVolumeResponse)(nil),    // 4: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeRequest)(nil),  // 5: skep.control.v1.RemoveVolumeRequest
-	(*RemoveVolumeResponse)(nil), // 6: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeRequest)(nil),    // 7: skep.control.v1.MoveVolumeRequest
-	(*MoveVolumeResponse)(nil),   // 8: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeRequest)(nil),   // 9: skep.control.v1.UnpinVolumeRequest
-	(*UnpinVolumeResponse)(nil),  // 10: skep.control.v1.UnpinVolumeResponse
-	nil,                          // 11: skep.control.v1.CreateVolumeRequest.LabelsEntry
-	nil,                          // 12: skep.control.v1.CreateVolumeRequest.OptionsEntry
-	(*v1.NodeVolume)(nil),        // 13: skep.model.v1.NodeVolume
+	(*VolumeView)(nil),             // 0: skep.control.v1.VolumeView
+	(*VolumeBackup)(nil),           // 1: skep.control.v1.VolumeBackup
+	(*CreateVolumeRequest)(nil),    // 2: skep.control.v1.CreateVolumeRequest
+	(*CreateVolumeResponse)(nil),   // 3: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeRequest)(nil),       // 4: skep.control.v1.GetVolumeRequest
+	(*GetVolumeResponse)(nil),      // 5: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeRequest)(nil),    // 6: skep.control.v1.RemoveVolumeRequest
+	(*RemoveVolumeResponse)(nil),   // 7: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeRequest)(nil),      // 8: skep.control.v1.MoveVolumeRequest
+	(*MoveVolumeResponse)(nil),     // 9: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeRequest)(nil),     // 10: skep.control.v1.UnpinVolumeRequest
+	(*UnpinVolumeResponse)(nil),    // 11: skep.control.v1.UnpinVolumeResponse
+	(*ReplaceVolumesRequest)(nil),  // 12: skep.control.v1.ReplaceVolumesRequest
+	(*ReplaceVolumesResponse)(nil), // 13: skep.control.v1.ReplaceVolumesResponse
+	nil,                            // 14: skep.control.v1.CreateVolumeRequest.LabelsEntry
+	nil,                            // 15: skep.control.v1.CreateVolumeRequest.OptionsEntry
+	nil,                            // 16: skep.control.v1.ReplaceVolumesRequest.SourcesEntry
+	(*v1.NodeVolume)(nil),          // 17: skep.model.v1.NodeVolume
 }
 var file_skep_control_v1_volume_proto_depIdxs = []int32{
-	13, // 0: skep.control.v1.VolumeView.volume:type_name -> skep.model.v1.NodeVolume
-	11, // 1: skep.control.v1.CreateVolumeRequest.labels:type_name -> skep.control.v1.CreateVolumeRequest.LabelsEntry
-	12, // 2: skep.control.v1.CreateVolumeRequest.options:type_name -> skep.control.v1.CreateVolumeRequest.OptionsEntry
-	0,  // 3: skep.control.v1.CreateVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
-	0,  // 4: skep.control.v1.GetVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
-	5,  // [5:5] is the sub-list for method output_type
-	5,  // [5:5] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	17, // 0: skep.control.v1.VolumeView.volume:type_name -> skep.model.v1.NodeVolume
+	1,  // 1: skep.control.v1.VolumeView.backup:type_name -> skep.control.v1.VolumeBackup
+	14, // 2: skep.control.v1.CreateVolumeRequest.labels:type_name -> skep.control.v1.CreateVolumeRequest.LabelsEntry
+	15, // 3: skep.control.v1.CreateVolumeRequest.options:type_name -> skep.control.v1.CreateVolumeRequest.OptionsEntry
+	0,  // 4: skep.control.v1.CreateVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
+	0,  // 5: skep.control.v1.GetVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
+	16, // 6: skep.control.v1.ReplaceVolumesRequest.sources:type_name -> skep.control.v1.ReplaceVolumesRequest.SourcesEntry
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_volume_proto_init() }
@@ -753,13 +1005,14 @@ func file_skep_control_v1_volume_proto_init() {
 	if File_skep_control_v1_volume_proto != nil {
 		return
 	}
+	file_skep_control_v1_volume_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_volume_proto_rawDesc), len(file_skep_control_v1_volume_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

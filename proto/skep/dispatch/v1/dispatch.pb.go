@@ -69,6 +69,8 @@ const (
 	StreamKind_STREAM_KIND_MEASURE_DISK StreamKind = 18
 	// ProbeAddressRequest, answered by one ProbeAddressResponse.
 	StreamKind_STREAM_KIND_PROBE_ADDRESS StreamKind = 19
+	// RenameVolumeRequest, answered by one RenameVolumeResponse.
+	StreamKind_STREAM_KIND_RENAME_VOLUME StreamKind = 20
 )
 
 // Enum value maps for StreamKind.
@@ -94,6 +96,7 @@ var (
 		17: "STREAM_KIND_LIST_CERTIFICATES",
 		18: "STREAM_KIND_MEASURE_DISK",
 		19: "STREAM_KIND_PROBE_ADDRESS",
+		20: "STREAM_KIND_RENAME_VOLUME",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -116,6 +119,7 @@ var (
 		"STREAM_KIND_LIST_CERTIFICATES": 17,
 		"STREAM_KIND_MEASURE_DISK":      18,
 		"STREAM_KIND_PROBE_ADDRESS":     19,
+		"STREAM_KIND_RENAME_VOLUME":     20,
 	}
 )
 
@@ -3132,7 +3136,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xca\x04\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xe9\x04\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3155,7 +3159,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x17STREAM_KIND_READ_REPORT\x10\x10\x12!\n" +
 	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11\x12\x1c\n" +
 	"\x18STREAM_KIND_MEASURE_DISK\x10\x12\x12\x1d\n" +
-	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13*\x8b\x02\n" +
+	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13\x12\x1d\n" +
+	"\x19STREAM_KIND_RENAME_VOLUME\x10\x14*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +

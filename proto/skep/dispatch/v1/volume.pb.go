@@ -722,6 +722,131 @@ func (x *ReceiveVolumeResponse) GetDone() bool {
 	return false
 }
 
+// RenameVolumeRequest gives the data of a pinned volume another name. It may be repeated.
+type RenameVolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id beside the data, and its new name.
+	Id   []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Both as in skep.model.v1.VolumeReplacement.
+	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
+	KeepAs string `protobuf:"bytes,4,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
+	// Rename nothing. Only check that it is possible, and write the source to the disk if it exists.
+	Prepare       bool `protobuf:"varint,5,opt,name=prepare,proto3" json:"prepare,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameVolumeRequest) Reset() {
+	*x = RenameVolumeRequest{}
+	mi := &file_skep_dispatch_v1_volume_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameVolumeRequest) ProtoMessage() {}
+
+func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_volume_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
+func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_volume_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RenameVolumeRequest) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *RenameVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetKeepAs() string {
+	if x != nil {
+		return x.KeepAs
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetPrepare() bool {
+	if x != nil {
+		return x.Prepare
+	}
+	return false
+}
+
+type RenameVolumeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node has a volume with the name keep_as, or would have one.
+	Kept          bool `protobuf:"varint,1,opt,name=kept,proto3" json:"kept,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameVolumeResponse) Reset() {
+	*x = RenameVolumeResponse{}
+	mi := &file_skep_dispatch_v1_volume_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameVolumeResponse) ProtoMessage() {}
+
+func (x *RenameVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_volume_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameVolumeResponse.ProtoReflect.Descriptor instead.
+func (*RenameVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_volume_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RenameVolumeResponse) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
 var File_skep_dispatch_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_volume_proto_rawDesc = "" +
@@ -775,7 +900,15 @@ const file_skep_dispatch_v1_volume_proto_rawDesc = "" +
 	"\x04port\x18\x04 \x01(\rR\x04port\"C\n" +
 	"\x15ReceiveVolumeResponse\x12\x16\n" +
 	"\x06copied\x18\x01 \x01(\x03R\x06copied\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04doneB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
+	"\x04done\x18\x02 \x01(\bR\x04done\"\x84\x01\n" +
+	"\x13RenameVolumeRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\tR\x06source\x12\x17\n" +
+	"\akeep_as\x18\x04 \x01(\tR\x06keepAs\x12\x18\n" +
+	"\aprepare\x18\x05 \x01(\bR\aprepare\"*\n" +
+	"\x14RenameVolumeResponse\x12\x12\n" +
+	"\x04kept\x18\x01 \x01(\bR\x04keptB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 
 var (
 	file_skep_dispatch_v1_volume_proto_rawDescOnce sync.Once
@@ -789,7 +922,7 @@ func file_skep_dispatch_v1_volume_proto_rawDescGZIP() []byte {
 	return file_skep_dispatch_v1_volume_proto_rawDescData
 }
 
-var file_skep_dispatch_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_skep_dispatch_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_skep_dispatch_v1_volume_proto_goTypes = []any{
 	(*AssignedVolume)(nil),        // 0: skep.dispatch.v1.AssignedVolume
 	(*ListVolumesRequest)(nil),    // 1: skep.dispatch.v1.ListVolumesRequest
@@ -803,17 +936,19 @@ var file_skep_dispatch_v1_volume_proto_goTypes = []any{
 	(*SendVolumeResponse)(nil),    // 9: skep.dispatch.v1.SendVolumeResponse
 	(*ReceiveVolumeRequest)(nil),  // 10: skep.dispatch.v1.ReceiveVolumeRequest
 	(*ReceiveVolumeResponse)(nil), // 11: skep.dispatch.v1.ReceiveVolumeResponse
-	nil,                           // 12: skep.dispatch.v1.CreateVolumeRequest.LabelsEntry
-	nil,                           // 13: skep.dispatch.v1.CreateVolumeRequest.OptionsEntry
-	(*v1.NodeVolume)(nil),         // 14: skep.model.v1.NodeVolume
+	(*RenameVolumeRequest)(nil),   // 12: skep.dispatch.v1.RenameVolumeRequest
+	(*RenameVolumeResponse)(nil),  // 13: skep.dispatch.v1.RenameVolumeResponse
+	nil,                           // 14: skep.dispatch.v1.CreateVolumeRequest.LabelsEntry
+	nil,                           // 15: skep.dispatch.v1.CreateVolumeRequest.OptionsEntry
+	(*v1.NodeVolume)(nil),         // 16: skep.model.v1.NodeVolume
 }
 var file_skep_dispatch_v1_volume_proto_depIdxs = []int32{
-	14, // 0: skep.dispatch.v1.ListVolumesResponse.volumes:type_name -> skep.model.v1.NodeVolume
-	12, // 1: skep.dispatch.v1.CreateVolumeRequest.labels:type_name -> skep.dispatch.v1.CreateVolumeRequest.LabelsEntry
-	13, // 2: skep.dispatch.v1.CreateVolumeRequest.options:type_name -> skep.dispatch.v1.CreateVolumeRequest.OptionsEntry
-	14, // 3: skep.dispatch.v1.CreateVolumeResponse.volume:type_name -> skep.model.v1.NodeVolume
+	16, // 0: skep.dispatch.v1.ListVolumesResponse.volumes:type_name -> skep.model.v1.NodeVolume
+	14, // 1: skep.dispatch.v1.CreateVolumeRequest.labels:type_name -> skep.dispatch.v1.CreateVolumeRequest.LabelsEntry
+	15, // 2: skep.dispatch.v1.CreateVolumeRequest.options:type_name -> skep.dispatch.v1.CreateVolumeRequest.OptionsEntry
+	16, // 3: skep.dispatch.v1.CreateVolumeResponse.volume:type_name -> skep.model.v1.NodeVolume
 	7,  // 4: skep.dispatch.v1.SendVolumeRequest.to:type_name -> skep.dispatch.v1.VolumePeer
-	14, // 5: skep.dispatch.v1.ReceiveVolumeRequest.volume:type_name -> skep.model.v1.NodeVolume
+	16, // 5: skep.dispatch.v1.ReceiveVolumeRequest.volume:type_name -> skep.model.v1.NodeVolume
 	7,  // 6: skep.dispatch.v1.ReceiveVolumeRequest.from:type_name -> skep.dispatch.v1.VolumePeer
 	7,  // [7:7] is the sub-list for method output_type
 	7,  // [7:7] is the sub-list for method input_type
@@ -833,7 +968,7 @@ func file_skep_dispatch_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_volume_proto_rawDesc), len(file_skep_dispatch_v1_volume_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

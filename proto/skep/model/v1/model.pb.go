@@ -1684,6 +1684,61 @@ func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26, 0}
 }
 
+type VolumeSnapshot_Method int32
+
+const (
+	VolumeSnapshot_METHOD_UNSPECIFIED VolumeSnapshot_Method = 0
+	// The containers that write to the volume pause for the end of the copy. All such snapshots of a task are of one moment.
+	VolumeSnapshot_METHOD_FREEZE VolumeSnapshot_Method = 1
+	// A command in the container that writes to the volume prints the snapshot as a tar archive.
+	VolumeSnapshot_METHOD_COMMAND VolumeSnapshot_Method = 2
+	// The task reads the live files.
+	VolumeSnapshot_METHOD_NONE VolumeSnapshot_Method = 3
+)
+
+// Enum value maps for VolumeSnapshot_Method.
+var (
+	VolumeSnapshot_Method_name = map[int32]string{
+		0: "METHOD_UNSPECIFIED",
+		1: "METHOD_FREEZE",
+		2: "METHOD_COMMAND",
+		3: "METHOD_NONE",
+	}
+	VolumeSnapshot_Method_value = map[string]int32{
+		"METHOD_UNSPECIFIED": 0,
+		"METHOD_FREEZE":      1,
+		"METHOD_COMMAND":     2,
+		"METHOD_NONE":        3,
+	}
+)
+
+func (x VolumeSnapshot_Method) Enum() *VolumeSnapshot_Method {
+	p := new(VolumeSnapshot_Method)
+	*p = x
+	return p
+}
+
+func (x VolumeSnapshot_Method) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VolumeSnapshot_Method) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_model_proto_enumTypes[30].Descriptor()
+}
+
+func (VolumeSnapshot_Method) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_model_proto_enumTypes[30]
+}
+
+func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
+func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56, 0}
+}
+
 // Meta describes when an object was written. Managers set it when they apply a log entry.
 type Meta struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7633,9 +7688,11 @@ type Mount struct {
 	// Only for volumes, from feature level 3: if the source is a pinned volume, the tasks wait for its
 	// node even if the placement of the service does not fit it. The managers set it when a service
 	// gets the mount. Clients cannot read or set it, and agents do not need it.
-	WaitForPin    bool `protobuf:"varint,16,opt,name=wait_for_pin,json=waitForPin,proto3" json:"wait_for_pin,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WaitForPin bool `protobuf:"varint,16,opt,name=wait_for_pin,json=waitForPin,proto3" json:"wait_for_pin,omitempty"`
+	// Only for the pinned volumes of a replicated job, from feature level 5: the container gets a read-only snapshot.
+	VolumeSnapshot *VolumeSnapshot `protobuf:"bytes,17,opt,name=volume_snapshot,json=volumeSnapshot,proto3" json:"volume_snapshot,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Mount) Reset() {
@@ -7780,6 +7837,77 @@ func (x *Mount) GetWaitForPin() bool {
 	return false
 }
 
+func (x *Mount) GetVolumeSnapshot() *VolumeSnapshot {
+	if x != nil {
+		return x.VolumeSnapshot
+	}
+	return nil
+}
+
+// VolumeSnapshot describes a copy of a pinned volume that a node makes before a task starts, and deletes after its end.
+// The task waits for the pin and follows it. It never creates the volume.
+type VolumeSnapshot struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Method VolumeSnapshot_Method  `protobuf:"varint,1,opt,name=method,proto3,enum=skep.model.v1.VolumeSnapshot_Method" json:"method,omitempty"`
+	// Only for FREEZE: the time after which the containers continue and the task fails, in nanoseconds. 0: 5 s.
+	MaxPause int64 `protobuf:"varint,2,opt,name=max_pause,json=maxPause,proto3" json:"max_pause,omitempty"`
+	// Only for COMMAND: the program and its arguments.
+	Command       []string `protobuf:"bytes,3,rep,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeSnapshot) Reset() {
+	*x = VolumeSnapshot{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeSnapshot) ProtoMessage() {}
+
+func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
+func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
+	if x != nil {
+		return x.Method
+	}
+	return VolumeSnapshot_METHOD_UNSPECIFIED
+}
+
+func (x *VolumeSnapshot) GetMaxPause() int64 {
+	if x != nil {
+		return x.MaxPause
+	}
+	return 0
+}
+
+func (x *VolumeSnapshot) GetCommand() []string {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
 // Task is one attempt to fill a slot. This message is its form on the network, in the log
 // and in snapshots, at most 200 bytes. In memory it is store.Task.
 type Task struct {
@@ -7830,7 +7958,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7842,7 +7970,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7855,7 +7983,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Task) GetId() []byte {
@@ -8018,7 +8146,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8030,7 +8158,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8171,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -8115,7 +8243,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8127,7 +8255,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8140,7 +8268,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -8234,7 +8362,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8246,7 +8374,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8259,7 +8387,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8317,7 +8445,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8457,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8470,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Grant) GetTeam() string {
@@ -8406,7 +8534,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8418,7 +8546,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8431,7 +8559,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -8587,7 +8715,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8599,7 +8727,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8612,7 +8740,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -9279,7 +9407,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Ulimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04soft\x18\x02 \x01(\x03R\x04soft\x12\x12\n" +
-	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xd8\x06\n" +
+	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xa6\a\n" +
 	"\x05Mount\x12,\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.skep.model.v1.MountTypeR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
@@ -9300,13 +9428,23 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionB\x04\xa8\xbb\x18\x02R\rbindRecursion\x12)\n" +
 	"\rcheck_options\x18\x0f \x01(\bB\x04\xa8\xbb\x18\x03R\fcheckOptions\x12*\n" +
 	"\fwait_for_pin\x18\x10 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\n" +
-	"waitForPin\x1a?\n" +
+	"waitForPin\x12L\n" +
+	"\x0fvolume_snapshot\x18\x11 \x01(\v2\x1d.skep.model.v1.VolumeSnapshotB\x04\xa8\xbb\x18\x05R\x0evolumeSnapshot\x1a?\n" +
 	"\x11VolumeLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
 	"\x12VolumeOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdf\x01\n" +
+	"\x0eVolumeSnapshot\x12<\n" +
+	"\x06method\x18\x01 \x01(\x0e2$.skep.model.v1.VolumeSnapshot.MethodR\x06method\x12\x1b\n" +
+	"\tmax_pause\x18\x02 \x01(\x03R\bmaxPause\x12\x18\n" +
+	"\acommand\x18\x03 \x03(\tR\acommand\"X\n" +
+	"\x06Method\x12\x16\n" +
+	"\x12METHOD_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rMETHOD_FREEZE\x10\x01\x12\x12\n" +
+	"\x0eMETHOD_COMMAND\x10\x02\x12\x0f\n" +
+	"\vMETHOD_NONE\x10\x03\"\xa0\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x1a\n" +
@@ -9567,8 +9705,8 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_model_proto_rawDescData
 }
 
-var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 30)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -9600,260 +9738,264 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(TokenVerdict)(0),            // 27: skep.model.v1.TokenVerdict
 	(RenewalWait_Verdict)(0),     // 28: skep.model.v1.RenewalWait.Verdict
 	(UnresponsiveTask_Cause)(0),  // 29: skep.model.v1.UnresponsiveTask.Cause
-	(*Meta)(nil),                 // 30: skep.model.v1.Meta
-	(*Cluster)(nil),              // 31: skep.model.v1.Cluster
-	(*UnlockKeyReservation)(nil), // 32: skep.model.v1.UnlockKeyReservation
-	(*Condemnation)(nil),         // 33: skep.model.v1.Condemnation
-	(*Condemned)(nil),            // 34: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),      // 35: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),              // 36: skep.model.v1.DataKey
-	(*KeyHolder)(nil),            // 37: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),          // 38: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),      // 39: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),               // 40: skep.model.v1.RootCA
-	(*RootLink)(nil),             // 41: skep.model.v1.RootLink
-	(*ExternalCA)(nil),           // 42: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),       // 43: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),         // 44: skep.model.v1.RootRotation
-	(*RootKey)(nil),              // 45: skep.model.v1.RootKey
-	(*FormerRoot)(nil),           // 46: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),      // 47: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),        // 48: skep.model.v1.RootStraggler
-	(*Node)(nil),                 // 49: skep.model.v1.Node
-	(*RenewalWait)(nil),          // 50: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),             // 51: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),      // 52: skep.model.v1.NodeDescription
-	(*DockerSocket)(nil),         // 53: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 54: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 55: skep.model.v1.NodeStatus
-	(*UnresponsiveTask)(nil),     // 56: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 57: skep.model.v1.NodeCondition
-	(*Certificate)(nil),          // 58: skep.model.v1.Certificate
-	(*Member)(nil),               // 59: skep.model.v1.Member
-	(*Claim)(nil),                // 60: skep.model.v1.Claim
-	(*File)(nil),                 // 61: skep.model.v1.File
-	(*FileSpec)(nil),             // 62: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 63: skep.model.v1.FileReference
-	(*Network)(nil),              // 64: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 65: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 66: skep.model.v1.Attachment
-	(*Service)(nil),              // 67: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 68: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 69: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 70: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 71: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 72: skep.model.v1.Replicated
-	(*Global)(nil),               // 73: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 74: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 75: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 76: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 77: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 78: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 79: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 80: skep.model.v1.Limits
-	(*Placement)(nil),            // 81: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 82: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 83: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 84: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 85: skep.model.v1.Mount
-	(*Task)(nil),                 // 86: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 87: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 88: skep.model.v1.User
-	(*Login)(nil),                // 89: skep.model.v1.Login
-	(*Grant)(nil),                // 90: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 91: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 92: skep.model.v1.TokenUse
-	nil,                          // 93: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 94: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 95: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 96: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 97: skep.model.v1.Resources.GenericEntry
-	nil,                          // 98: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 99: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 100: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 101: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 102: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 103: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 104: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 105: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 106: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 107: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 108: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 109: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 110: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 111: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 112: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 113: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 114: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 115: skep.model.v1.ServiceCertSettings
-	(*FileRotation)(nil),         // 116: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 117: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 118: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 119: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 120: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 121: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 122: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 123: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 124: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 125: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 126: skep.model.v1.Device
-	(BindRecursion)(0),           // 127: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 128: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 129: skep.model.v1.SlotMemory
+	(VolumeSnapshot_Method)(0),   // 30: skep.model.v1.VolumeSnapshot.Method
+	(*Meta)(nil),                 // 31: skep.model.v1.Meta
+	(*Cluster)(nil),              // 32: skep.model.v1.Cluster
+	(*UnlockKeyReservation)(nil), // 33: skep.model.v1.UnlockKeyReservation
+	(*Condemnation)(nil),         // 34: skep.model.v1.Condemnation
+	(*Condemned)(nil),            // 35: skep.model.v1.Condemned
+	(*CondemnationEnd)(nil),      // 36: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 37: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 38: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 39: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 40: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 41: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 42: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 43: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 44: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 45: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 46: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 47: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 48: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 49: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 50: skep.model.v1.Node
+	(*RenewalWait)(nil),          // 51: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 52: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 53: skep.model.v1.NodeDescription
+	(*DockerSocket)(nil),         // 54: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 55: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 56: skep.model.v1.NodeStatus
+	(*UnresponsiveTask)(nil),     // 57: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 58: skep.model.v1.NodeCondition
+	(*Certificate)(nil),          // 59: skep.model.v1.Certificate
+	(*Member)(nil),               // 60: skep.model.v1.Member
+	(*Claim)(nil),                // 61: skep.model.v1.Claim
+	(*File)(nil),                 // 62: skep.model.v1.File
+	(*FileSpec)(nil),             // 63: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 64: skep.model.v1.FileReference
+	(*Network)(nil),              // 65: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 66: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 67: skep.model.v1.Attachment
+	(*Service)(nil),              // 68: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 69: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 70: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 71: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 72: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 73: skep.model.v1.Replicated
+	(*Global)(nil),               // 74: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 75: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 76: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 77: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 78: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 79: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 80: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 81: skep.model.v1.Limits
+	(*Placement)(nil),            // 82: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 83: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 84: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 85: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 86: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 87: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 88: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 89: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 90: skep.model.v1.User
+	(*Login)(nil),                // 91: skep.model.v1.Login
+	(*Grant)(nil),                // 92: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 93: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 94: skep.model.v1.TokenUse
+	nil,                          // 95: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 96: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 97: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 98: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 99: skep.model.v1.Resources.GenericEntry
+	nil,                          // 100: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 101: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 102: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 103: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 104: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 105: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 106: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 107: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 108: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 109: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 110: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 111: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 112: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 113: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 114: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 115: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 116: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 117: skep.model.v1.ServiceCertSettings
+	(*FileRotation)(nil),         // 118: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 119: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 120: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 121: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 122: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 123: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 124: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 125: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 126: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 127: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 128: skep.model.v1.Device
+	(BindRecursion)(0),           // 129: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 130: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 131: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
-	30,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	38,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	40,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	36,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	37,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
-	33,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	35,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	109, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
-	32,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	110, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	111, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	112, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
-	34,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	31,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
+	39,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	41,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	37,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	38,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	34,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
+	36,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	111, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	33,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
+	112, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	113, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	114, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	35,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	34,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	48,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	93,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	39,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	35,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	49,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	95,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	40,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	113, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	114, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	115, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	116, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	115, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	117, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	44,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	46,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	47,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	42,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	43,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	41,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	45,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	47,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	48,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	43,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	44,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	42,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
 	7,   // 32: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	45,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	45,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	46,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	46,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
 	8,   // 35: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	42,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	43,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
 	9,   // 37: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	48,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	30,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	51,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	49,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	31,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	52,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
 	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	52,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	55,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	58,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	58,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	50,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	53,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	56,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	59,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	59,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	51,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	94,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	96,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	54,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	95,  // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	96,  // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	53,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	55,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	97,  // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	98,  // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	54,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
 	25,  // 56: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	97,  // 57: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	99,  // 57: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
 	10,  // 58: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
 	12,  // 59: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	57,  // 60: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	56,  // 61: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	58,  // 60: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	57,  // 61: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
 	29,  // 62: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
 	11,  // 63: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
 	0,   // 64: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	30,  // 65: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	31,  // 65: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
 	13,  // 66: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	30,  // 67: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	31,  // 67: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
 	14,  // 68: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	62,  // 69: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	116, // 70: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	98,  // 71: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	30,  // 72: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	65,  // 73: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	99,  // 74: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	100, // 75: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	30,  // 76: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	70,  // 77: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	76,  // 78: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	69,  // 79: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	66,  // 80: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	117, // 81: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	118, // 82: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	101, // 83: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	119, // 84: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	68,  // 85: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	102, // 86: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	72,  // 87: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	73,  // 88: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	120, // 89: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	121, // 90: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	74,  // 91: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	74,  // 92: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	75,  // 93: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	63,  // 69: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	118, // 70: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	100, // 71: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	31,  // 72: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	66,  // 73: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	101, // 74: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	102, // 75: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	31,  // 76: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	71,  // 77: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	77,  // 78: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	70,  // 79: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	67,  // 80: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	119, // 81: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	120, // 82: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	103, // 83: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	121, // 84: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	69,  // 85: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	104, // 86: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	73,  // 87: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	74,  // 88: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	122, // 89: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	123, // 90: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	75,  // 91: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	75,  // 92: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	76,  // 93: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
 	16,  // 94: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	71,  // 95: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	122, // 96: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	72,  // 95: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	124, // 96: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
 	15,  // 97: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
 	18,  // 98: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
 	17,  // 99: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
 	19,  // 100: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
 	20,  // 101: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
 	21,  // 102: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	30,  // 103: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	78,  // 104: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	82,  // 105: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	54,  // 106: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	80,  // 107: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	81,  // 108: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	79,  // 109: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	71,  // 110: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	63,  // 111: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	63,  // 112: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	123, // 113: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	124, // 114: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	103, // 115: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	85,  // 116: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	104, // 117: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	84,  // 118: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	83,  // 119: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	125, // 120: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	126, // 121: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	31,  // 103: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	79,  // 104: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	83,  // 105: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	55,  // 106: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	81,  // 107: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	82,  // 108: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	80,  // 109: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	72,  // 110: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	64,  // 111: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	64,  // 112: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	125, // 113: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	126, // 114: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	105, // 115: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	86,  // 116: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	106, // 117: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	85,  // 118: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	84,  // 119: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	127, // 120: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	128, // 121: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
 	22,  // 122: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
 	23,  // 123: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	105, // 124: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	106, // 125: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	127, // 126: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	24,  // 127: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	87,  // 128: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	66,  // 129: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	128, // 130: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	129, // 131: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 132: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	30,  // 133: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 134: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	58,  // 135: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	58,  // 136: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	90,  // 137: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	89,  // 138: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	107, // 139: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 140: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	30,  // 141: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 142: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	108, // 143: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	92,  // 144: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 145: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 146: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	147, // [147:147] is the sub-list for method output_type
-	147, // [147:147] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	107, // 124: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	108, // 125: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	129, // 126: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	87,  // 127: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	30,  // 128: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 129: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	89,  // 130: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	67,  // 131: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	130, // 132: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	131, // 133: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 134: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	31,  // 135: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 136: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	59,  // 137: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	59,  // 138: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	92,  // 139: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	91,  // 140: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	109, // 141: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 142: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	31,  // 143: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 144: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	110, // 145: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	94,  // 146: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 147: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 148: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	149, // [149:149] is the sub-list for method output_type
+	149, // [149:149] is the sub-list for method input_type
+	149, // [149:149] is the sub-list for extension type_name
+	149, // [149:149] is the sub-list for extension extendee
+	0,   // [0:149] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9883,15 +10025,15 @@ func file_skep_model_v1_model_proto_init() {
 		(*ServiceSpec_GlobalJob)(nil),
 	}
 	file_skep_model_v1_model_proto_msgTypes[50].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[57].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[59].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[60].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
-			NumEnums:      30,
-			NumMessages:   79,
+			NumEnums:      31,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

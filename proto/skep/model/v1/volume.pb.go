@@ -48,7 +48,9 @@ type Volume struct {
 	// A move of the data has begun once, so another node can have an old copy. Apply sets it.
 	Moved bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
 	// An operator has pinned this data with CreateVolume in place of an unpinned volume with the name. From feature level 5.
-	Confirmed     bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Confirmed bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// Set if the data has got this name by ReplaceVolumes. From feature level 5.
+	Replacement   *VolumeReplacement `protobuf:"bytes,25,opt,name=replacement,proto3" json:"replacement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,6 +169,86 @@ func (x *Volume) GetConfirmed() bool {
 	return false
 }
 
+func (x *Volume) GetReplacement() *VolumeReplacement {
+	if x != nil {
+		return x.Replacement
+	}
+	return nil
+}
+
+// VolumeReplacement records that a volume has taken the name of another one. The node renames its directories afterwards.
+type VolumeReplacement struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name that the data had before.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// The name that other data gets if the node has some under the name of the volume.
+	KeepAs string `protobuf:"bytes,2,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
+	// The node of the replaced volume. Empty: no pinned volume had the name.
+	FormerNode []byte `protobuf:"bytes,3,opt,name=former_node,json=formerNode,proto3" json:"former_node,omitempty"`
+	// The node has renamed its directories.
+	Renamed       bool `protobuf:"varint,4,opt,name=renamed,proto3" json:"renamed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeReplacement) Reset() {
+	*x = VolumeReplacement{}
+	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeReplacement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeReplacement) ProtoMessage() {}
+
+func (x *VolumeReplacement) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeReplacement.ProtoReflect.Descriptor instead.
+func (*VolumeReplacement) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VolumeReplacement) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *VolumeReplacement) GetKeepAs() string {
+	if x != nil {
+		return x.KeepAs
+	}
+	return ""
+}
+
+func (x *VolumeReplacement) GetFormerNode() []byte {
+	if x != nil {
+		return x.FormerNode
+	}
+	return nil
+}
+
+func (x *VolumeReplacement) GetRenamed() bool {
+	if x != nil {
+		return x.Renamed
+	}
+	return false
+}
+
 // VolumeMove states that a command copies the data of a pinned volume to another node.
 type VolumeMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -185,7 +267,7 @@ type VolumeMove struct {
 
 func (x *VolumeMove) Reset() {
 	*x = VolumeMove{}
-	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +279,7 @@ func (x *VolumeMove) String() string {
 func (*VolumeMove) ProtoMessage() {}
 
 func (x *VolumeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +292,7 @@ func (x *VolumeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMove.ProtoReflect.Descriptor instead.
 func (*VolumeMove) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{1}
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *VolumeMove) GetId() []byte {
@@ -270,7 +352,7 @@ type NodeVolume struct {
 
 func (x *NodeVolume) Reset() {
 	*x = NodeVolume{}
-	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -282,7 +364,7 @@ func (x *NodeVolume) String() string {
 func (*NodeVolume) ProtoMessage() {}
 
 func (x *NodeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -295,7 +377,7 @@ func (x *NodeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVolume.ProtoReflect.Descriptor instead.
 func (*NodeVolume) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{2}
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NodeVolume) GetName() string {
@@ -379,7 +461,7 @@ var File_skep_model_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa7\x03\n" +
+	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xeb\x03\n" +
 	"\x06Volume\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -392,10 +474,17 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\aalso_on\x18\x15 \x03(\fR\x06alsoOn\x12-\n" +
 	"\x04move\x18\x16 \x01(\v2\x19.skep.model.v1.VolumeMoveR\x04move\x12\x14\n" +
 	"\x05moved\x18\x17 \x01(\bR\x05moved\x12\x1c\n" +
-	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x1a9\n" +
+	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x12B\n" +
+	"\vreplacement\x18\x19 \x01(\v2 .skep.model.v1.VolumeReplacementR\vreplacement\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\"\\\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\"\x7f\n" +
+	"\x11VolumeReplacement\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12\x17\n" +
+	"\akeep_as\x18\x02 \x01(\tR\x06keepAs\x12\x1f\n" +
+	"\vformer_node\x18\x03 \x01(\fR\n" +
+	"formerNode\x12\x18\n" +
+	"\arenamed\x18\x04 \x01(\bR\arenamed\"\\\n" +
 	"\n" +
 	"VolumeMove\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
@@ -436,27 +525,29 @@ func file_skep_model_v1_volume_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_volume_proto_rawDescData
 }
 
-var file_skep_model_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_skep_model_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_skep_model_v1_volume_proto_goTypes = []any{
-	(*Volume)(nil),     // 0: skep.model.v1.Volume
-	(*VolumeMove)(nil), // 1: skep.model.v1.VolumeMove
-	(*NodeVolume)(nil), // 2: skep.model.v1.NodeVolume
-	nil,                // 3: skep.model.v1.Volume.LabelsEntry
-	nil,                // 4: skep.model.v1.NodeVolume.LabelsEntry
-	nil,                // 5: skep.model.v1.NodeVolume.OptionsEntry
-	(*Meta)(nil),       // 6: skep.model.v1.Meta
+	(*Volume)(nil),            // 0: skep.model.v1.Volume
+	(*VolumeReplacement)(nil), // 1: skep.model.v1.VolumeReplacement
+	(*VolumeMove)(nil),        // 2: skep.model.v1.VolumeMove
+	(*NodeVolume)(nil),        // 3: skep.model.v1.NodeVolume
+	nil,                       // 4: skep.model.v1.Volume.LabelsEntry
+	nil,                       // 5: skep.model.v1.NodeVolume.LabelsEntry
+	nil,                       // 6: skep.model.v1.NodeVolume.OptionsEntry
+	(*Meta)(nil),              // 7: skep.model.v1.Meta
 }
 var file_skep_model_v1_volume_proto_depIdxs = []int32{
-	6, // 0: skep.model.v1.Volume.meta:type_name -> skep.model.v1.Meta
-	3, // 1: skep.model.v1.Volume.labels:type_name -> skep.model.v1.Volume.LabelsEntry
-	1, // 2: skep.model.v1.Volume.move:type_name -> skep.model.v1.VolumeMove
-	4, // 3: skep.model.v1.NodeVolume.labels:type_name -> skep.model.v1.NodeVolume.LabelsEntry
-	5, // 4: skep.model.v1.NodeVolume.options:type_name -> skep.model.v1.NodeVolume.OptionsEntry
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	7, // 0: skep.model.v1.Volume.meta:type_name -> skep.model.v1.Meta
+	4, // 1: skep.model.v1.Volume.labels:type_name -> skep.model.v1.Volume.LabelsEntry
+	2, // 2: skep.model.v1.Volume.move:type_name -> skep.model.v1.VolumeMove
+	1, // 3: skep.model.v1.Volume.replacement:type_name -> skep.model.v1.VolumeReplacement
+	5, // 4: skep.model.v1.NodeVolume.labels:type_name -> skep.model.v1.NodeVolume.LabelsEntry
+	6, // 5: skep.model.v1.NodeVolume.options:type_name -> skep.model.v1.NodeVolume.OptionsEntry
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_volume_proto_init() }
@@ -471,7 +562,7 @@ func file_skep_model_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_volume_proto_rawDesc), len(file_skep_model_v1_volume_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,64 @@
+// Package backupspec describes the jobs that back up and restore volumes: their image, arguments, secrets and results.
+//
+// Package cli/volume/backup creates the jobs, agent/containerd makes the image, and cli/backuptask runs restic in it.
+//
+// Invariant: stored services contain the arguments, so a later version reads those of each earlier one.
+package backupspec
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"time"
+
+	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/volumespec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Image has restic and "ctl backup-task" as its entrypoint. Each node makes it from its own programs.
+const Image = "skep.invalid/backup:latest"
+
+// The paths in the container.
+const (
+	// DataDir has each volume below its name. A backup has the same paths.
+	DataDir = "/data"
+	// PasswordFile has the password of the repository.
+	PasswordFile = "/run/secrets/password" //nolint:gosec // only a path
+	// LoginFile has the credentials of the store as lines NAME=VALUE. It may be missing.
+	LoginFile = "/run/secrets/login"
+)
+
+// HasImage reports whether a template has [Image].
+func HasImage(t *modelv1.TaskTemplate) bool { return t.GetContainer().GetImage() == Image }
+
+// Password returns the password of the repository with a name: the HMAC-SHA256 of the name, in hexadecimal digits.
+func Password(key sealed.Secret, name string) sealed.Secret {
+	mac := hmac.New(sha256.New, key.Reveal())
+	_, _ = mac.Write([]byte(name)) // a hash returns no error
+	return sealed.NewSecret(hex.AppendEncode(nil, mac.Sum(nil)))
+}
+
+// A Backup is a complete snapshot of restic.
+type Backup struct {
+	// ID has 64 hexadecimal digits.
+	ID      string    `json:"id"`
+	Time    time.Time `json:"time"`
+	Volumes []string  `json:"volumes"`
+	// Size is the number of bytes in its files.
+	Size int64 `json:"size"`
+	// HighIDs are those of [volumespec.SnapshotReport].
+	HighIDs []uint32 `json:"high_ids,omitempty"`
+}
+
+// A Result is the only line that a task prints to standard output, as JSON. Its progress goes to standard error, as text.
+type Result struct {
+	// Error names the cause of a failure, and Hint the next step.
+	Error string `json:"error,omitempty"`
+	Hint  string `json:"hint,omitempty"`
+	// Backups has those of the repository after Init and List, oldest first, and the new one after Save.
+	Backups []Backup `json:"backups,omitempty"`
+	// Uploaded and Snapshot are set after Save. Uploaded counts bytes.
+	Uploaded int64                     `json:"uploaded,omitempty"`
+	Snapshot volumespec.SnapshotReport `json:"snapshot,omitzero"`
+}

@@ -1,0 +1,244 @@
+package volumes
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A restore ends with these steps. A repeated request continues after each of them.
+//
+//  1. The leader checks that no task uses the volumes.
+//  2. The node checks that it can rename them, and writes the sources to its disk.
+//  3. One entry gives each name the id and the node of its source. No task gets the volumes yet.
+//  4. The node renames its directories, and another entry records that. Without a caller, KeepVolumes does this.
+
+// A replacement is one request of ReplaceVolumes.
+type replacement struct {
+	*Server
+	msg  *controlv1.ReplaceVolumesRequest
+	node *modelv1.Node
+	// names are those that the sources get, sorted.
+	names []string
+	// off has the nodes that the caller has switched off.
+	off map[id.ID]bool
+}
+
+// ReplaceVolumes gives pinned volumes the names of others, whose data stays.
+func (s *Server) ReplaceVolumes(ctx context.Context, msg *controlv1.ReplaceVolumesRequest) (*controlv1.ReplaceVolumesResponse, error) {
+	r, err := s.newReplacement(ctx, s.snapshot(), msg)
+	if err != nil {
+		return nil, err
+	}
+	kept, err := r.run(ctx)
+	if awaited, waits := errors.AsType[stoppingTaskError](err); waits {
+		return &controlv1.ReplaceVolumesResponse{Awaited: awaited.Error()}, nil
+	}
+	if _, silent := errors.AsType[silentNode](err); silent && !msg.GetDryRun() && !lookup.IsDown(r.node) {
+		return &controlv1.ReplaceVolumesResponse{Awaited: fmt.Sprintf("an answer (%v)", err)}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &controlv1.ReplaceVolumesResponse{Kept: kept, Warnings: r.warnings(s.snapshot())}, nil
+}
+
+// run takes the steps that are left, and returns the volumes with the former data.
+func (r *replacement) run(ctx context.Context) (kept []string, err error) {
+	snap := r.snapshot()
+	if open := slices.DeleteFunc(slices.Clone(r.names), func(name string) bool { return r.isRecorded(snap, name) }); len(open) > 0 {
+		if kept, err = r.begin(ctx, snap, open); err != nil || r.msg.GetDryRun() {
+			return kept, err
+		}
+	}
+	return r.finish(ctx)
+}
+
+// isRecorded reports whether an earlier request has given the name to its source.
+func (r *replacement) isRecorded(snap *store.Snapshot, name string) bool {
+	v, source := snap.VolumeByName(name), r.msg.GetSources()[name]
+	return v.GetReplacement().GetSource() == source && bytes.Equal(v.GetNode(), r.node.GetId()) && snap.VolumeByName(source) == nil
+}
+
+// begin takes the steps 1 to 3 for some names. A dry run ends before the entry.
+func (r *replacement) begin(ctx context.Context, snap *store.Snapshot, names []string) (kept []string, err error) {
+	if err := cmp.Or(r.checkNew(ctx, snap, names), r.check(snap, names)); err != nil {
+		return nil, err
+	}
+	var planned []*modelv1.Volume
+	for _, name := range names {
+		v := r.plan(snap, name)
+		keeps, err := r.askRename(ctx, v, true)
+		if err != nil {
+			return nil, err
+		}
+		planned, kept = append(planned, v), append(kept, formerData(snap, v, keeps)...)
+	}
+	if r.msg.GetDryRun() {
+		return kept, nil
+	}
+	first := func(*store.Snapshot) (id.ID, error) { return idOf(planned[0].GetId()), nil }
+	_, err = request.Change(ctx, r.cfg.DB, r.msg, first, func(tx *store.Tx, _ id.ID) error {
+		err := r.check(tx.Snapshot, names)
+		for _, v := range planned {
+			if err == nil {
+				err = recordReplacement(tx, v)
+			}
+		}
+		return err
+	})
+	return kept, err
+}
+
+// plan returns the record that a name gets. In a dry run it has no id, so that the node expects no source.
+func (r *replacement) plan(snap *store.Snapshot, name string) *modelv1.Volume {
+	sourceName := r.msg.GetSources()[name]
+	old, source := snap.VolumeByName(name), snap.VolumeByName(sourceName)
+	v := &modelv1.Volume{
+		Name: name, Labels: cmp.Or(old, source).GetLabels(), Node: r.node.GetId(), Used: true, Moved: true, Confirmed: true,
+		Replacement: &modelv1.VolumeReplacement{Source: sourceName, KeepAs: keptName(snap, name), FormerNode: old.GetNode()},
+	}
+	if !r.msg.GetDryRun() {
+		v.Id = source.GetId()
+	}
+	return v
+}
+
+// keptName returns the name for the former data of a volume. It belongs to the same team.
+func keptName(snap *store.Snapshot, name string) string {
+	suffix := "before-" + snap.Now().UTC().Format("20060102-150405")
+	if snap.TeamOf(name+"-"+suffix) != snap.TeamOf(name) { // the volume has the very name of a team or stack
+		return name + "_" + suffix
+	}
+	return name + "-" + suffix
+}
+
+// recordReplacement writes v in place of its source and of the volume with its name.
+func recordReplacement(tx *store.Tx, v *modelv1.Volume) error {
+	source := tx.VolumeByName(v.GetReplacement().GetSource())
+	if !bytes.Equal(source.GetId(), v.GetId()) {
+		return refuseReplacement(v.GetName(), "repeat the command", "volume %s has changed in the meantime", source.GetName())
+	}
+	err := cmp.Or(deleteUnused(tx, tx.VolumeByName(v.GetName())), deleteUnused(tx, source), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v))
+	if err != nil {
+		return err
+	}
+	return teams.Admit(tx, "volume", v.GetName())
+}
+
+// deleteUnused deletes the record v, which can be nil. The entry conflicts with one that has just placed a task with v.
+func deleteUnused(tx *store.Tx, v *modelv1.Volume) error {
+	if v == nil {
+		return nil
+	}
+	if !isSilent(tx.Snapshot, tx.Node(idOf(v.GetNode()))) {
+		v = proto.CloneOf(v)
+		v.Removing = true // the store refuses this mark while a task has the volume
+		if err := tx.PutVolume(v); err != nil {
+			return err
+		}
+	}
+	return tx.Delete(store.KindVolume, v.GetId())
+}
+
+// finish takes step 4, and returns the volumes with the former data.
+func (r *replacement) finish(ctx context.Context) (kept []string, err error) {
+	snap := r.snapshot()
+	for _, name := range r.names {
+		v, keeps := snap.VolumeByName(name), false
+		switch {
+		case v.GetReplacement().GetSource() != r.msg.GetSources()[name]:
+			return nil, refuseReplacement(name, "see: ctl volume ls", "another command has changed it in the meantime")
+		case store.AwaitsRename(v) && !r.msg.GetDryRun():
+			if keeps, err = r.rename(ctx, v); err != nil {
+				return nil, err
+			}
+		default:
+			keeps, _ = r.askRename(ctx, v, true) // the answer only completes the list
+		}
+		kept = append(kept, formerData(snap, v, keeps)...)
+	}
+	return kept, nil
+}
+
+// formerData returns the volumes with the data that v replaces, as NODE/NAME. keeps is the answer of the node of v.
+func formerData(snap *store.Snapshot, v *modelv1.Volume, keeps bool) (refs []string) {
+	if n := snap.Node(idOf(v.GetReplacement().GetFormerNode())); n != nil && !bytes.Equal(n.GetId(), v.GetNode()) {
+		ref := display.NodeRef(n)
+		if slices.ContainsFunc(lookup.LiveNodesNamed(snap, ref), func(other *modelv1.Node) bool { return other != n }) {
+			ref = idOf(n.GetId()).String() // the name means another node, which can be the one with the restored data
+		}
+		refs = append(refs, ref+"/"+v.GetName())
+	}
+	if keeps {
+		refs = append(refs, display.NodeRefOf(snap, idOf(v.GetNode()))+"/"+v.GetReplacement().GetKeepAs())
+	}
+	return refs
+}
+
+// askRename sends the replacement in v to its node, and reports whether the node keeps other data with the name.
+func (s *Server) askRename(ctx context.Context, v *modelv1.Volume, prepare bool) (keeps bool, err error) {
+	ctx, stop := context.WithTimeout(ctx, moveCallTimeout)
+	defer stop()
+	names, resp := v.GetReplacement(), &dispatchv1.RenameVolumeResponse{}
+	req := &dispatchv1.RenameVolumeRequest{Id: v.GetId(), Name: v.GetName(), Source: names.GetSource(), KeepAs: names.GetKeepAs(), Prepare: prepare}
+	switch err = s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME, req, resp); {
+	case errdefs.IsAborted(err):
+		hint := "fix that on the node; the managers then finish the restore"
+		if prepare {
+			hint = "fix that, or restore to another node or with --as NAME"
+		}
+		err = refuseReplacement(v.GetName(), hint, "node %s: %v", volumeNode(s.snapshot(), v), err)
+	case errdefs.IsFailedPrecondition(err):
+		err = silentNode{err}
+	}
+	return resp.GetKept(), err
+}
+
+// rename has the node of v rename its directories, and then lets tasks use v.
+func (s *Server) rename(ctx context.Context, v *modelv1.Volume) (keeps bool, err error) {
+	if keeps, err = s.askRename(ctx, v, false); err != nil {
+		return false, err
+	}
+	_, err = s.cfg.DB.Update(unattributed{ctx}, nil, func(tx *store.Tx) error {
+		stored := proto.CloneOf(tx.Volume(idOf(v.GetId())))
+		if !proto.Equal(stored.GetReplacement(), v.GetReplacement()) {
+			return nil
+		}
+		stored.Replacement.Renamed = true
+		return tx.PutVolume(stored)
+	})
+	return keeps, err
+}
+
+// finishReplacements takes the last step of replacements whose requests were interrupted.
+func (s *Server) finishReplacements(ctx context.Context) error {
+	snap := s.snapshot()
+	due := slices.DeleteFunc(slices.Collect(snap.Volumes()), func(v *modelv1.Volume) bool {
+		return !store.AwaitsRename(v) || !lookup.IsReady(snap.Node(idOf(v.GetNode())))
+	})
+	errs := make([]error, len(due))
+	var asked sync.WaitGroup
+	for i, v := range due {
+		asked.Go(func() { _, errs[i] = s.rename(ctx, v) })
+	}
+	asked.Wait()
+	return errors.Join(errs...)
+}

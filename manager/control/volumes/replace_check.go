@@ -1,0 +1,195 @@
+package volumes
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxReplaced limits the volumes and the hosts in a request of ReplaceVolumes. One with more is refused.
+const maxReplaced = 100
+
+func refuseReplacement(name, hint, format string, args ...any) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "restore volume %s: %s", name, fmt.Sprintf(format, args...)), hint)
+}
+
+// newReplacement validates a request and finds its nodes.
+func (s *Server) newReplacement(ctx context.Context, snap *store.Snapshot, msg *controlv1.ReplaceVolumesRequest) (r *replacement, err error) {
+	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
+		return nil, request.RefuseLevel("the restore of a volume needs", featurelevel.Fifth, has)
+	}
+	if n := len(msg.GetSources()); n == 0 || max(n, len(msg.GetHostsOff())) > maxReplaced {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: want 1 to %d volumes, and at most as many hosts that are off", maxReplaced)
+	}
+	r = &replacement{Server: s, msg: msg, names: slices.Sorted(maps.Keys(msg.GetSources()))}
+	if err := cmp.Or(s.checkVolumes(snap), r.checkNames(snap)); err != nil {
+		return nil, err
+	}
+	if r.node, err = lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode()); err != nil {
+		return nil, err
+	}
+	r.off, err = s.findHosts(ctx, snap, msg.GetHostsOff())
+	return r, err
+}
+
+// findHosts returns the nodes to which refs refer. A name means all its nodes, because a new host can have that of a lost one.
+func (s *Server) findHosts(ctx context.Context, snap *store.Snapshot, refs []string) (map[id.ID]bool, error) {
+	found, names := make(map[id.ID]bool), make(map[string]bool)
+	for n := range snap.Nodes() {
+		if name := display.NodeName(n); slices.Contains(refs, name) {
+			found[idOf(n.GetId())], names[name] = true, true
+		}
+	}
+	for _, ref := range refs {
+		if names[ref] {
+			continue
+		}
+		n, err := lookup.Node(ctx, snap, s.cfg.Self, ref)
+		if err != nil {
+			return nil, err
+		}
+		found[idOf(n.GetId())] = true
+	}
+	return found, nil
+}
+
+// checkNames returns an error for a name that is invalid, occurs twice, or is not open to the caller.
+func (r *replacement) checkNames(snap *store.Snapshot) error {
+	seen := make(map[string]bool)
+	for _, name := range r.names {
+		source := r.msg.GetSources()[name]
+		for _, one := range []string{name, source, keptName(snap, name)} {
+			switch err := volumespec.ValidateName(one); {
+			case err != nil:
+				return rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
+			case seen[one]:
+				return rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: the name %s occurs twice", one)
+			case !snap.InScope(one):
+				return teams.CheckName(snap, "volume", one)
+			}
+			seen[one] = true
+		}
+		if snap.IsForTeams() && snap.TeamOf(source) != snap.TeamOf(name) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "restore volume %s: volume %s belongs to another team", name, source), "choose a name of the same team")
+		}
+	}
+	return nil
+}
+
+// checkNew returns an error if the request allows only new names, and a node that answers has a volume with one of them.
+func (r *replacement) checkNew(ctx context.Context, snap *store.Snapshot, names []string) error {
+	if !r.msg.GetOnlyNew() {
+		return nil
+	}
+	if found, _ := r.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), &dispatchv1.ListVolumesRequest{Names: names}); len(found) > 0 {
+		return refuseExisting(found[0].GetVolume().GetName(), found[0].GetNodeName())
+	}
+	return nil
+}
+
+func refuseExisting(name, node string) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s already exists on node %s", name, node), "choose another name")
+}
+
+// check returns an error if the sources cannot get these names now.
+func (r *replacement) check(snap *store.Snapshot, names []string) error {
+	if lookup.IsDown(r.node) {
+		return refuseReplacement(names[0], "choose a ready node with --to NODE", "node %s is down", display.NodeName(r.node))
+	}
+	for _, name := range names {
+		if err := cmp.Or(checkTeamNode(snap, name, r.node), r.checkReplaced(snap, name), r.checkSource(snap, name)); err != nil {
+			return err
+		}
+	}
+	return r.checkUsers(snap, names)
+}
+
+// checkReplaced returns an error if the pinned volume with the name must stay. It need not exist.
+func (r *replacement) checkReplaced(snap *store.Snapshot, name string) error {
+	switch v := snap.VolumeByName(name); {
+	case v == nil:
+	case r.msg.GetOnlyNew():
+		return refuseExisting(name, volumeNode(snap, v))
+	case store.IsMoving(v, snap.Now()):
+		return refuseMoving(snap, v)
+	case !bytes.Equal(v.GetNode(), r.node.GetId()): // an unfinished request to that node cannot reach the new data
+	case v.GetRemoving():
+		return refuseReplacement(name, "try again in a minute", "it is being removed")
+	case store.AwaitsRename(v):
+		return refuseReplacement(name, "try again in a minute, or give that one up: ctl volume unpin "+name, "an earlier restore has not finished")
+	}
+	return nil
+}
+
+// checkSource returns an error unless the source of a name has data on the node.
+func (r *replacement) checkSource(snap *store.Snapshot, name string) error {
+	source := r.msg.GetSources()[name]
+	switch v := snap.VolumeByName(source); {
+	case r.msg.GetDryRun():
+	case v == nil:
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", source), `"ctl volume ls" lists them`)
+	case !bytes.Equal(v.GetNode(), r.node.GetId()):
+		return refuseReplacement(name, "use --to "+display.NodeRefOf(snap, idOf(v.GetNode())), "volume %s is on node %s", source, volumeNode(snap, v))
+	case store.IsMoving(v, snap.Now()):
+		return refuseMoving(snap, v)
+	case !v.GetUsed(), v.GetRemoving(), store.AwaitsRename(v):
+		return refuseReplacement(name, "see: ctl volume inspect "+source, "volume %s has no data yet, or is being removed", source)
+	}
+	return nil
+}
+
+// warnings names the services that will not start with the volumes by themselves.
+func (r *replacement) warnings(snap *store.Snapshot) (warnings []string) {
+	for _, name := range r.names {
+		for svc := range mountsOf(snap, name) {
+			service := svc.GetSpec().GetName()
+			if c := constraintAgainst(snap, svc, svc.GetTarget(), &modelv1.Volume{Node: r.node.GetId()}); c != "" {
+				warnings = append(warnings, fmt.Sprintf("service %s cannot run on node %s, which does not satisfy the constraint %s; remove it with: %s",
+					service, display.NodeName(r.node), c, constraintRemoval(snap, service, c)))
+			}
+			if lookup.SlotCount(svc) == 0 {
+				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it after the restore with: ctl service scale %[1]s=1", service))
+			}
+		}
+	}
+	slices.Sort(warnings)
+	return firstOf(slices.Compact(warnings))
+}
+
+// mountsOf walks the services that would follow a pin of the name in some slot, each with its mount.
+func mountsOf(snap *store.Snapshot, name string) iter.Seq2[*modelv1.Service, *modelv1.Mount] {
+	return func(yield func(*modelv1.Service, *modelv1.Mount) bool) {
+		for svc := range snap.Services() {
+			if servicemode.HasNodeSlots(svc.GetSpec()) || !mayMount(snap, idOf(svc.GetId()), name) {
+				continue
+			}
+			for _, m := range withTemplate(snap, svc).GetTemplate().GetContainer().GetMounts() {
+				pattern, _ := placeholder.VolumeName(m, svc, anySlot) // a name with the node or the task stays empty
+				if featurelevel.IsVolume(m) && matchesVolume(pattern, name, id.ID{}) && !yield(svc, m) {
+					return
+				}
+			}
+		}
+	}
+}
