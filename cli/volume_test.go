@@ -21,7 +21,7 @@ func TestVolumesOfAllNodes(t *testing.T) {
 	first, second := s.Volumes[0].GetNodeName(), s.Volumes[1].GetNodeName()
 	run := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields(line)...) }
 	r := run("volume ls --filter dangling=false")
-	if got := strings.Join(strings.Fields(r.Out), " "); got != "DRIVER VOLUME NAME NODE PINNED SERVICES local db "+second+" yes shop" {
+	if got := strings.Join(strings.Fields(r.Out), " "); got != "DRIVER VOLUME NAME NODE PINNED SERVICES BACKUP local db "+second+" yes shop none" {
 		t.Errorf("volume ls printed %q", r.Out)
 	}
 	check(t, run("volume ls -q --filter dangling=true"), 0, first+"/data\n"+second+"/data\n")

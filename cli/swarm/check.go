@@ -19,7 +19,7 @@ func check(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "check",
 		Usage: "list where the swarm is weaker than it could be, and the commands that fix it",
-		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding. " +
+		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding other than volume-backups. " +
 			"Read each command before you run it: a service can need what it removes. Replace words in capital letters.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "skip", Usage: "accept the risk of the check `NAME`, or with NAME:OBJECT only for that service, node, user or token"},
@@ -39,7 +39,7 @@ func check(s *iostreams.Streams) *cli.Command {
 			} else {
 				err = s.Println("%s", r.text())
 			}
-			if err == nil && len(r.Findings) > 0 {
+			if err == nil && slices.ContainsFunc(r.Findings, finding.fails) {
 				return iostreams.Status(iostreams.ExitError)
 			}
 			return err
@@ -60,6 +60,10 @@ type finding struct {
 	// Omitted counts the objects beyond those in Objects.
 	Omitted uint32 `json:",omitempty"`
 }
+
+// fails reports whether the finding sets the exit code. A swarm that has passed with version 0.2 has no backups of volumes,
+// and must still pass.
+func (f finding) fails() bool { return f.Name != "volume-backups" }
 
 type weakObject struct {
 	Name, Detail string

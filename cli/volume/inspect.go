@@ -27,8 +27,23 @@ type object struct {
 	Node       string
 	NodeID     string
 	Pinned     bool
-	Services   []string `json:",omitempty"`
-	Fault      string   `json:",omitempty"`
+	Services   []string     `json:",omitempty"`
+	Fault      string       `json:",omitempty"`
+	Backup     *backupState `json:",omitempty"`
+}
+
+type backupState struct {
+	Job string `json:",omitempty"`
+	// Age is in nanoseconds. It is absent before the first backup.
+	Age     *int64 `json:",omitempty"`
+	Overdue bool
+}
+
+func newBackupState(b *controlv1.VolumeBackup) *backupState {
+	if b == nil {
+		return nil
+	}
+	return &backupState{Job: b.GetJob(), Age: b.Age, Overdue: b.GetOverdue()}
 }
 
 func newObject(view *controlv1.VolumeView) object {
@@ -36,6 +51,7 @@ func newObject(view *controlv1.VolumeView) object {
 	return object{
 		CreatedAt: formatter.Time(v.GetCreatedAt()), Driver: driver, Labels: v.GetLabels(), Mountpoint: v.GetPath(), Name: v.GetName(), Options: v.GetOptions(), Scope: scope,
 		Node: view.GetNodeName(), NodeID: formatter.ID(view.GetNode()), Pinned: view.GetPinned(), Services: view.GetServices(), Fault: view.GetFault(),
+		Backup: newBackupState(view.GetBackup()),
 	}
 }
 
@@ -65,6 +81,8 @@ func pretty(view *controlv1.VolumeView) *formatter.Details {
 	d.Field("Node", view.GetNodeName())
 	d.Field("Pinned", strconv.FormatBool(view.GetPinned()))
 	d.Items("Services", view.GetServices())
+	d.Field("Backup", formatter.VolumeBackup(view))
+	d.Field("Backup job", view.GetBackup().GetJob())
 	d.Field("Mountpoint", v.GetPath())
 	d.Field("Fault", view.GetFault())
 	d.Items("Options", formatter.Labels(v.GetOptions()))

@@ -19,10 +19,11 @@ var table = formatter.Table{
 	Columns: []formatter.Column{
 		{Field: "Driver", Header: "DRIVER"}, {Field: "Name", Header: "VOLUME NAME"}, {Field: "Node", Header: "NODE"}, {Field: "Pinned", Header: "PINNED"},
 		{Field: "Services", Header: "SERVICES"}, {Field: "Size", Header: "SIZE"}, {Field: "Mountpoint", Header: "MOUNTPOINT"}, {Field: "Scope", Header: "SCOPE"},
-		{Field: "Labels", Header: "LABELS"}, {Field: "Fault", Header: "FAULT"}, {Field: "Ref", Header: "VOLUME"},
+		{Field: "Labels", Header: "LABELS"}, {Field: "Fault", Header: "FAULT"}, {Field: "Ref", Header: "VOLUME"}, {Field: "Backup", Header: "BACKUP"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.Driver}}", DropOrder: 1}, {Text: "{{.Name}}", MinWidth: 12}, {Text: "{{.Node}}"}, {Text: "{{.Pinned}}", DropOrder: 2}, {Text: "{{.Services}}", DropOrder: 3},
+		{Text: "{{.Backup}}", DropOrder: 4},
 	},
 	Quiet: "Ref",
 }
@@ -57,7 +58,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				return !selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(v, c.StringSlice("filter"))
 			})
 			if c.Bool("size") && look.Format == "" && !look.Quiet {
-				look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}"
+				look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}"
 			}
 			return table.Print(s.Out, look, rows(volumes, all, c.Bool("size")))
 		}),
@@ -116,6 +117,7 @@ func rows(volumes, all []*controlv1.VolumeView, sizes bool) []formatter.Row {
 		row := formatter.Row{
 			"Driver": driver, "Name": v.GetName(), "Node": view.GetNodeName(), "Pinned": "", "Services": strings.Join(view.GetServices(), ","), "Size": "N/A",
 			"Mountpoint": v.GetPath(), "Scope": scope, "Labels": strings.Join(formatter.Labels(v.GetLabels()), ","), "Fault": view.GetFault(), "Ref": v.GetName(),
+			"Backup": formatter.VolumeBackup(view),
 		}
 		if view.GetPinned() {
 			row["Pinned"] = "yes"

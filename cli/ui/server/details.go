@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/logs"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/view"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -34,6 +35,9 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 			d.Certificates = resp.GetCertificates()
 		})
 	}
+	if volumespec.HasNamedVolumes(s.GetTemplate()) {
+		asking.Go(func() { d.Volumes = volumesBeside(ctx, api, s) })
+	}
 	if failing := s.In(state.Failing); len(failing) > 0 {
 		slot := failing[max(0, slices.IndexFunc(failing, isFirstFinding))]
 		reader := logs.NewReader([]string{formatter.ID(slot.Failure.GetTask().GetId())}, logs.Query{}, 0, lastOutputLines)
@@ -41,6 +45,23 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 	}
 	asking.Wait()
 	return d
+}
+
+// volumesBeside returns the volumes of the nodes on which a service has tasks with pinned volumes. Other nodes are not
+// asked, because the page repeats the request every few seconds.
+func volumesBeside(ctx context.Context, api controlv1.ControlClient, s *state.Service) []*controlv1.VolumeView {
+	var nodes []string
+	for _, slot := range s.Slots {
+		if t := slot.Task.GetTask(); len(t.GetVolumes()) > 0 {
+			nodes = append(nodes, formatter.ID(t.GetNode()))
+		}
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+	slices.Sort(nodes)
+	resp, _ := api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: slices.Compact(nodes)}})
+	return resp.GetVolumes()
 }
 
 // isFirstFinding reports whether the likeliest cause of the trouble of a service is about a slot.

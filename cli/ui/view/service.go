@@ -80,7 +80,7 @@ func Service(r Request) *Page {
 		return NotFound(r, "service "+r.Ref)
 	}
 	body := servicePage{
-		Why: newWhy(r, urgency(svc) < urgencyOf(iconMove)), Blocks: blocks(s, svc, r.Details.Certificates), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
+		Why: newWhy(r, urgency(svc) < urgencyOf(iconMove)), Blocks: blocks(s, svc, r.Details), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
 		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: strings.Join(atMost(r.Output.Warnings, 1), ""),
 		LogPath: "/logs?" + url.Values{"in": {svc.Name}}.Encode(), Command: r.command("ctl service ps " + svc.Name),
 	}

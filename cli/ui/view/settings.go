@@ -28,14 +28,14 @@ func filled(all []setting) []setting {
 	return state.Where(all, func(s setting) bool { return s.Text != "" })
 }
 
-func blocks(s *state.Swarm, svc *state.Service, certificates []*controlv1.ServiceCertificateView) []block {
+func blocks(s *state.Swarm, svc *state.Service, d Details) []block {
 	all := []block{
 		{"Connections", atMost(connections(s, svc), maxRows)},
-		{"Files and storage", atMost(storage(svc.GetTemplate()), maxRows)},
+		{"Files and storage", atMost(append(storage(svc.GetTemplate()), backups(svc, d.Volumes)...), maxRows)},
 		{"How it runs", howItRuns(svc)},
 	}
 	if svc.GetIdentity() != nil {
-		all = append(all, block{"Identity", identity(s, svc.GetIdentity(), certificates)})
+		all = append(all, block{"Identity", identity(s, svc.GetIdentity(), d.Certificates)})
 	}
 	return all
 }
@@ -81,12 +81,25 @@ func connections(s *state.Swarm, svc *state.Service) []setting {
 	return all
 }
 
+// backups returns the state of the backup of each pinned volume of a service.
+func backups(svc *state.Service, volumes []*controlv1.VolumeView) (all []setting) {
+	for _, v := range volumes {
+		if v.GetPinned() && slices.Contains(v.GetServices(), svc.Name) {
+			all = append(all, setting{"Backup", formatter.Title(formatter.VolumeBackup(v)), "of " + v.GetVolume().GetName()})
+		}
+	}
+	return all
+}
+
 func storage(t *modelv1.TaskTemplate) (all []setting) {
 	kinds := map[modelv1.MountType]string{
 		modelv1.MountType_MOUNT_TYPE_VOLUME: "Volume", modelv1.MountType_MOUNT_TYPE_BIND: "From the node", modelv1.MountType_MOUNT_TYPE_TMPFS: "In memory",
 	}
 	for _, m := range t.GetContainer().GetMounts() {
 		s := setting{Name: kinds[m.GetType()], Text: m.GetSource(), Note: "at " + m.GetTarget()}
+		if m.GetVolumeSnapshot() != nil {
+			s.Name = "Snapshot"
+		}
 		if m.GetReadOnly() {
 			s.Note += ", read only"
 		}

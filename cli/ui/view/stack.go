@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
@@ -57,13 +58,13 @@ func volumes(stack *state.Stack, d Details) (items []item) {
 		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[stackspec.NamespaceLabel] != stack.Name {
 			continue
 		}
-		place := " on "
+		place := " on " + v.GetNodeName()
 		if v.GetPinned() {
-			place = " pinned to "
+			place = " pinned to " + v.GetNodeName() + ", backup: " + formatter.VolumeBackup(v)
 		}
 		items = append(items, item{
 			Name: strings.TrimPrefix(volume.GetName(), stack.Name+"_"), Kind: "Volume", Users: summary.List(users), Unused: len(v.GetServices()) == 0,
-			Note: strings.TrimSpace(summary.Bytes(uint64(max(0, volume.GetSize()))) + place + v.GetNodeName()),
+			Note: strings.TrimSpace(summary.Bytes(uint64(max(0, volume.GetSize()))) + place),
 		})
 	}
 	return items
