@@ -11,16 +11,30 @@ import (
 	"encoding/hex"
 	"time"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // Image has restic and "ctl backup-task" as its entrypoint. Each node makes it from its own programs.
-const Image = "skep.invalid/backup:latest"
+const Image = clusterspec.BackupImage
+
+// Restic is the name under which releases ship restic.
+const Restic = "skep-restic"
+
+// Command is the hidden command of ctl that runs a [Task].
+const Command = "backup-task"
 
 // The paths in the container.
 const (
+	// CtlFile and ResticFile are the only programs.
+	CtlFile    = "/bin/ctl"
+	ResticFile = "/bin/restic"
+	// CertificateDir has the CA certificates of the host. A config can add a file.
+	CertificateDir = "/etc/ssl/certs"
+	// TempDir has restic's cache, and the files that it is uploading.
+	TempDir = "/tmp"
 	// DataDir has each volume below its name. A backup has the same paths.
 	DataDir = "/data"
 	// PasswordFile has the password of the repository.

@@ -4,6 +4,9 @@ package clusterspec
 // reaches its host.
 const HostGateway = "host-gateway"
 
+// BackupImage is the image that each node makes from its own programs. Package backupspec describes it.
+const BackupImage = "skep.invalid/backup:latest"
+
 // NoEntrypoint returns the command of a container that removes the entrypoint of its image, as in Docker: one empty word.
 func NoEntrypoint() []string { return []string{""} }
 

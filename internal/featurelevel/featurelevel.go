@@ -23,6 +23,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -72,6 +73,8 @@ func ForStoring(t *modelv1.TaskTemplate) uint32 {
 // ofValues returns the level of the values in t that are newer than their fields.
 func ofValues(t *modelv1.TaskTemplate) uint32 {
 	switch c, texts := t.GetContainer(), expandedTexts(t); {
+	case c.GetImage() == clusterspec.BackupImage:
+		return Fifth
 	case slices.ContainsFunc(texts, hasCondition):
 		return Fourth
 	case t.GetDefaults() > 1:

@@ -8,6 +8,7 @@ import (
 	"github.com/distribution/reference"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -39,6 +40,8 @@ type Verdict struct {
 func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.ImageProof) Verdict {
 	rule, proof := RuleOf(trust, image), proofOf(proofs, Pinned(image))
 	switch {
+	case IsBuiltIn(image):
+		return Verdict{Reason: "each node makes it from its own programs"}
 	case Pinned(image) == "" && CoversRepository(trust, image):
 		return Verdict{Fault: NoDigest, Reason: "it has no digest, so a push or a load can replace it"}
 	case rule == nil:
@@ -60,6 +63,11 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 		return Verdict{Fault: NoSignature, Reason: "no known signature by a signer of " + rule.GetPattern(), Incomplete: true}
 	}
 	return Verdict{Reason: "signed by " + strings.Join(names, ", "), Incomplete: len(names) < len(rule.GetSigners())}
+}
+
+// IsBuiltIn reports whether an image is a part of Skep. It needs no rule, and has neither a registry nor one digest.
+func IsBuiltIn(image reference.Named) bool {
+	return reference.TagNameOnly(image).String() == clusterspec.BackupImage
 }
 
 func proofOf(proofs []*modelv1.ImageProof, pinned string) *modelv1.ImageProof {

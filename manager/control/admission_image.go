@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
@@ -53,6 +54,9 @@ func (a *admission) keepImageProofs() error {
 // change of the rules blocks no scale, restart or rotation.
 func (a *admission) checkImageTrust() error {
 	trust, target := a.tx.Cluster().GetImageTrust(), a.templateOf(a.svc.GetTarget())
+	if backupspec.HasImage(target) {
+		return inSetting(imageSetting, a.checkBackupImage(target))
+	}
 	if len(trust.GetRules()) == 0 {
 		return nil
 	}
@@ -73,6 +77,19 @@ func (a *admission) checkImageTrust() error {
 		text = phrase.WithoutService(text)
 	}
 	return inSetting(imageSetting, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", text), trustHint(trust, v.Fault, image, a.name)))
+}
+
+// checkBackupImage takes the place of the rules for the image that the nodes make.
+func (a *admission) checkBackupImage(target *modelv1.TaskTemplate) error {
+	if a.tx.Cluster().GetFips() {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: the swarm requires FIPS 140-3 mode, and restic encrypts with algorithms that it does not approve", a.name),
+			"mount a snapshot of the volume in a job with a backup program of your own")
+	}
+	if err := backupspec.CheckTemplate(target); err != nil {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: image %s: %v", a.name, backupspec.Image, err),
+			`this image only runs the jobs of "ctl volume backup" and "ctl volume restore"; use an image of your own for others`)
+	}
+	return nil
 }
 
 func trustHint(trust *modelv1.ImageTrust, fault imagetrust.Fault, image reference.Named, service string) string {

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
@@ -26,6 +27,9 @@ type PlatformLister func(ctx context.Context, image string, auth *modelv1.Regist
 
 // ResolveImage returns the image with the current digest of its tag.
 func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error) {
+	if image, err := reference.ParseNormalizedNamed(msg.GetImage()); err == nil && imagetrust.IsBuiltIn(image) {
+		return &controlv1.ResolveImageResponse{Image: backupspec.Image}, nil
+	}
 	if s.cfg.ResolveImage == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager has no container runtime that resolves images")
 	}

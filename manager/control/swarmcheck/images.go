@@ -30,6 +30,9 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 	var rules, updates []string
 	for svc := range snap.Services() {
 		for i, image := range lookup.RunningImages(snap, svc) {
+			if imagetrust.IsBuiltIn(image) {
+				continue
+			}
 			if imagetrust.Judge(trust, image, nil).Fault == imagetrust.NoRule {
 				rules = append(rules, addRule+image.Name())
 			}

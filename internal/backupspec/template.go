@@ -1,0 +1,39 @@
+package backupspec
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// volumeTarget matches no placeholder, which could become any path.
+var volumeTarget = regexp.MustCompile(`^` + DataDir + `/\w[\w.-]*$`)
+
+// CheckTemplate returns an error if a template with [Image] could run anything but a [Task]. Trusted images exempt the image.
+func CheckTemplate(t *modelv1.TaskTemplate) error {
+	c := t.GetContainer()
+	switch {
+	case len(c.GetCommand()) > 0:
+		return errors.New("it takes no entrypoint")
+	case len(c.GetHealth().GetTest()) > 0 && c.GetHealth().GetTest()[0] != "NONE":
+		return errors.New("it takes no health command")
+	case len(c.GetDevices()) > 0 || t.GetIdentity() != nil:
+		return errors.New("it takes no device and no identity")
+	}
+	for _, m := range c.GetMounts() {
+		if m.GetTarget() != TempDir && !volumeTarget.MatchString(m.GetTarget()) {
+			return fmt.Errorf("mount at %.100q: want %s/NAME or %s", m.GetTarget(), DataDir, TempDir)
+		}
+	}
+	for _, file := range slices.Concat(t.GetSecrets(), t.GetConfigs()) {
+		if target := file.GetTarget(); target != PasswordFile && target != LoginFile && path.Dir(target) != CertificateDir {
+			return fmt.Errorf("secret or config at %.100q: want %s, %s or %s/NAME", target, PasswordFile, LoginFile, CertificateDir)
+		}
+	}
+	_, err := ParseTask(c.GetArgs())
+	return err
+}
