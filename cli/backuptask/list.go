@@ -1,0 +1,135 @@
+package backuptask
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/internal/backupspec"
+)
+
+// host is the host name in each backup, because a volume can move. Tasks neither list nor delete the snapshots of other hosts.
+const host = "skep"
+
+// The tags of a snapshot have the form NAME=VALUE.
+const (
+	// tagHighID has one of the HighIDs.
+	tagHighID = "high-id"
+	// tagSpace has VOLUME:BYTES, the disk space of the files in a volume.
+	tagSpace = "space"
+	// tagChecked has DAY:PART of the last check that has passed.
+	tagChecked = "checked"
+	// tagIncomplete has the id of another snapshot, which lacks files and which the store has not deleted.
+	tagIncomplete = "incomplete"
+)
+
+// A snapshot is an element of the output of "restic snapshots".
+type snapshot struct {
+	ID, Hostname string
+	Time         time.Time
+	Paths, Tags  []string
+	Summary      struct {
+		Size int64 `json:"total_bytes_processed"`
+	}
+}
+
+// A backup is a complete snapshot with the content of its tags.
+type backup struct {
+	backupspec.Backup
+	space   map[string]int64
+	checked check
+}
+
+// A listing is the content of a repository.
+type listing struct {
+	// backups has the oldest one first.
+	backups []backup
+	// damage is the error for the snapshots that restic cannot read. The others are still usable.
+	damage error
+}
+
+// With these errors, "restic snapshots" still has the exit code 0.
+var (
+	noListing = regexp.MustCompile(`^could not load snapshots`)
+	ignored   = regexp.MustCompile(`^Ignoring "`)
+)
+
+func (r *run) list(ctx context.Context) (found listing, err error) {
+	r.progress.set("reading the list of backups")
+	c := &call{}
+	if err := r.restic(ctx, c, "snapshots", "--no-lock"); err != nil {
+		return found, err
+	}
+	if slices.ContainsFunc(c.errors, noListing.MatchString) {
+		return found, c.explain(errStore, c.errors...)
+	}
+	if slices.ContainsFunc(c.errors, ignored.MatchString) {
+		found.damage = c.explain(errDamaged, c.errors...)
+		r.progress.warn(found.damage)
+	}
+	found.backups = backupsOf(c.snapshots, r.dataDir)
+	return found, nil
+}
+
+// backupsOf returns the complete backups of volumes in dataDir, the oldest first.
+func backupsOf(all []snapshot, dataDir string) (backups []backup) {
+	incomplete := map[string]bool{}
+	for _, s := range all {
+		for _, tag := range s.Tags {
+			if id, is := strings.CutPrefix(tag, tagIncomplete+"="); is {
+				incomplete[id] = true
+			}
+		}
+	}
+	for _, s := range all {
+		if b := s.backup(dataDir); s.Hostname == host && len(b.Volumes) > 0 && !incomplete[s.ID] {
+			backups = append(backups, b)
+		}
+	}
+	slices.SortStableFunc(backups, func(a, b backup) int { return a.Time.Compare(b.Time) })
+	return backups
+}
+
+// backup ignores the tags that it cannot read, because users can add their own.
+func (s snapshot) backup(dataDir string) backup {
+	b := backup{Backup: backupspec.Backup{ID: s.ID, Time: s.Time.UTC(), Size: s.Summary.Size}, space: map[string]int64{}}
+	for _, p := range s.Paths {
+		if path.Dir(p) == dataDir {
+			b.Volumes = append(b.Volumes, path.Base(p))
+		}
+	}
+	for _, tag := range s.Tags {
+		name, value, _ := strings.Cut(tag, "=")
+		if id, err := strconv.ParseUint(value, 10, 32); err == nil && name == tagHighID {
+			b.HighIDs = append(b.HighIDs, uint32(id))
+		}
+		key, digits, _ := strings.Cut(value, ":")
+		switch number, err := strconv.ParseUint(digits, 10, 56); { // sums must not overflow
+		case err != nil:
+		case name == tagSpace:
+			b.space[key] = int64(number)
+		case name == tagChecked && number <= checkParts:
+			b.checked = check{key, int(number)}
+		}
+	}
+	return b
+}
+
+// tags returns what [snapshot.backup] reads.
+func (b backup) tags() (tags []string) {
+	for _, id := range b.HighIDs {
+		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, id))
+	}
+	for _, name := range b.Volumes {
+		tags = append(tags, fmt.Sprintf("%s=%s:%d", tagSpace, name, b.space[name]))
+	}
+	if b.checked.part > 0 {
+		tags = append(tags, fmt.Sprintf("%s=%s:%d", tagChecked, b.checked.day, b.checked.part))
+	}
+	return tags
+}

@@ -1,0 +1,128 @@
+package backuptask
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/volumespec"
+)
+
+// withdrawTimeout limits the removal of an incomplete backup, which continues after a signal.
+const withdrawTimeout = 5 * time.Minute
+
+// save checks the repository, adds a backup, and deletes old ones. The check comes first, so that the backup can record its result. A
+// damaged repository still gets the backup, and loses none.
+func (r *run) save(ctx context.Context, found listing) error {
+	next, err := r.describe(ctx)
+	if err != nil {
+		return err
+	}
+	previous := lastUntil(found.backups, next.Time)
+	next.checked, err = r.checkDaily(ctx, previous, next.Time)
+	if errors.Is(err, errUnreachable) {
+		return err
+	}
+	fault := cmp.Or(err, found.damage)
+	// Only live files can be unchanged, and they need neither a pause nor space. restic reads a copy in spite of a parent, because
+	// each file has a new ctime.
+	parent, mayBeLive := "--force", r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
+	if mayBeLive && previous.ID != "" && fault == nil {
+		parent = "--parent=" + previous.ID
+	}
+	if err := r.upload(ctx, &next, parent); err != nil {
+		return err
+	}
+	r.result.Backups = []backupspec.Backup{next.Backup}
+	if fault == nil {
+		fault = r.prune(ctx, expired(found.backups, next.Time, r.task.KeepDays))
+	}
+	if fault != nil {
+		return fmt.Errorf("backup %.8s is stored, but %w", next.ID, fault)
+	}
+	return nil
+}
+
+// lastUntil returns the newest backup that is not after a time, or the zero value. Later ones are from a node with a wrong clock.
+func lastUntil(backups []backup, at time.Time) backup {
+	for _, b := range slices.Backward(backups) {
+		if !b.Time.After(at) {
+			return b
+		}
+	}
+	return backup{}
+}
+
+// describe returns what is known of the new backup before restic runs.
+func (r *run) describe(ctx context.Context) (b backup, err error) {
+	if err := json.Unmarshal([]byte(cmp.Or(r.report, "{}")), &r.result.Snapshot); err != nil {
+		return b, errJob.with(fmt.Errorf("%s: %w", volumespec.SnapshotVariable, err))
+	}
+	if b.Volumes, err = r.volumes(); err != nil {
+		return b, err
+	}
+	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
+	r.progress.set("counting the files")
+	for _, name := range b.Volumes {
+		err := eachFile(ctx, filepath.Join(r.dataDir, name), func(f file) error {
+			b.Size += f.size
+			b.space[name] += f.space
+			return nil
+		})
+		if err != nil {
+			return b, errUnreadable.with(r.login.quote(err.Error()))
+		}
+	}
+	return b, nil
+}
+
+// upload stores a backup, and sets its id and its size.
+func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
+	args := []string{"backup", parentFlag, "--no-scan", "--host=" + host, "--tag=" + strings.Join(b.tags(), ","), "--time=" + b.Time.Format(time.DateTime+".999999999")}
+	for _, name := range b.Volumes {
+		args = append(args, filepath.Join(r.dataDir, name))
+	}
+	r.progress.setBytes("saving", 0, b.Size)
+	c := &call{onMessage: func(m message) {
+		if m.Type == "summary" {
+			b.ID, b.Size, r.result.Uploaded = m.SnapshotID, m.Size, m.Uploaded
+		} else {
+			r.progress.setBytes("saving", m.BytesDone, b.Size)
+		}
+	}}
+	err := r.locking(ctx, c, args...)
+	if c.exitCode == exitPartial {
+		c.skipped, err = true, c.explain(errUnreadable, c.errors...)
+	}
+	if !c.skipped {
+		return err
+	}
+	if left := r.withdraw(ctx, b.Time); left != nil {
+		return fmt.Errorf("%w; do not restore a backup of %s, whose removal failed: %w", err, b.Time.Format(time.RFC3339), left)
+	}
+	return err
+}
+
+// withdraw removes the incomplete backup of a time, if restic has stored it before the interrupt arrived. If a lock or an append-only
+// store prevents that, another snapshot marks it. That one has an early time, so that it is never restic's "latest".
+func (r *run) withdraw(ctx context.Context, at time.Time) error {
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), withdrawTimeout)
+	defer stop()
+	found, err := r.list(ctx)
+	b := lastUntil(found.backups, at)
+	if err != nil || !b.Time.Equal(at) {
+		return err
+	}
+	if r.restic(ctx, &call{}, "forget", b.ID) == nil {
+		return nil
+	}
+	return r.locking(ctx, &call{input: "The snapshot " + b.ID + " lacks files.\n"},
+		"backup", "--stdin", "--stdin-filename="+tagIncomplete, "--host="+host, "--time=2000-01-01 00:00:00", "--tag="+tagIncomplete+"="+b.ID)
+}
