@@ -8,7 +8,7 @@ include tools/make/settings.mk tools/make/programs.mk tools/make/suites.mk tools
 build all static: ## build bin/ctl, one static binary
 	$(STATIC) -o bin/ctl ./cmd/ctl
 
-one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains containerd, its shim, runc and skep-verify
+one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains containerd, its shim, runc, skep-verify and skep-restic
 	@mkdir -p bin/one-file && rm -f bin/one-file/ctl
 	cat bin/ctl $(BUNDLE) >bin/one-file/ctl && chmod 0755 bin/one-file/ctl
 

@@ -3,7 +3,7 @@ version: 2
 updates:
   # One pull request for the three shipped modules, because what they share must have one version.
   - package-ecosystem: gomod
-    directories: [/, /tools/runtime, /tools/verify]
+    directories: [/, /tools/runtime, /tools/verify, /tools/restic]
     schedule:
       interval: weekly
     allow:

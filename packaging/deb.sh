@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # deb.sh BIN NFPM OUT makes a Debian package in the directory OUT of ctl,
-# containerd, its shim, runc and skep-verify in the directory BIN, by the program NFPM
+# containerd, its shim, runc, skep-verify and skep-restic in the directory BIN, by the program NFPM
 # (tools/nfpm), and prints its name. Equal programs and an equal
 # SOURCE_DATE_EPOCH (the commit's time, if unset) give equal bytes.
 set -euo pipefail

@@ -25,7 +25,7 @@ text() { install -d "$(dirname "$tree/$1")" && cat >"$tree/$1"; }
 umask 022
 
 # The daemon looks for its tools beside itself.
-for program in ctl containerd containerd-shim-runc-v2 runc skep-verify; do
+for program in ctl containerd containerd-shim-runc-v2 runc skep-verify skep-restic; do
 	put 0755 "$bin/$program" "usr/lib/skep/$program"
 done
 install -d "$tree/usr/bin" && ln -s ../lib/skep/ctl "$tree/usr/bin/ctl"

@@ -39,6 +39,7 @@ code=() tests=(./internal/arch) # which checks all sources and documents
 while read -r file; do
 	case $file in
 	tools/verify/*) tests+=(./internal/verifier) ;;
+	tools/restic/*) tests+=(./cli/backuptask) ;;
 	tools/runtime/*) code+=(./agent/containerd) ;;
 	tools/nfpm/* | tools/release/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
 	packaging/*) tests+=(./integration/lab/deb) ;;& # also a package like any other

@@ -160,8 +160,8 @@ func (f facts) packaged() bool { return f.format == release.Deb || f.format == r
 
 // The free bytes below which a host is refused.
 const (
-	programSpace = 200 << 20 // the copy, the installed program and the previous one
-	workerSpace  = 100 << 20 // the runtime
+	programSpace = 300 << 20 // the copy, the installed program and the previous one
+	workerSpace  = 150 << 20 // the runtime
 	managerSpace = 500 << 20 // also the raft log
 )
 

@@ -12,8 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -90,7 +88,7 @@ func (v *Verifier) run(ctx context.Context, req request) (resp response, err err
 	case <-ctx.Done():
 		return resp, errors.New("the leader is busy with the signatures of other images")
 	}
-	path, err := v.find()
+	path, err := bundle.Find(Program, v.bundleDirs)
 	if err != nil {
 		return resp, err
 	}
@@ -106,20 +104,4 @@ func (v *Verifier) run(ctx context.Context, req request) (resp response, err err
 	}
 	err = json.Unmarshal(out.Stdout, &resp)
 	return resp, err
-}
-
-func (v *Verifier) find() (string, error) {
-	if dir, err := bundle.Unpack(bundle.Self, v.bundleDirs); !errors.Is(err, bundle.ErrNone) {
-		return filepath.Join(dir, Program), err
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return "", err
-	}
-	for _, name := range []string{filepath.Join(filepath.Dir(self), Program), Program} {
-		if path, err := exec.LookPath(name); err == nil {
-			return filepath.Abs(path)
-		}
-	}
-	return "", fmt.Errorf("the program is neither in %s nor in PATH; each release has it", filepath.Dir(self))
 }

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # build.sh VERSION PUBLIC_KEY OUT writes all files of a release except its signature into the folder OUT. release.sh calls it in a
-# new clone, with CACHE, NFPM, RUNTIME_TAGS, SHIM_TAGS, FIPS and CLIENT_SYSTEMS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
+# new clone, with CACHE, NFPM, RUNTIME_TAGS, SHIM_TAGS, RESTIC_TAGS, FIPS and CLIENT_SYSTEMS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
 set -euo pipefail
 version=$1 key=$2 out=$3
 here=$PWD/packaging/release
 . packaging/release/debian.sh
 url=https://github.com/skep-project/skep/releases/download/$version
 arches=(amd64 arm64)
-runtime=(containerd containerd-shim-runc-v2 runc skep-verify)
+runtime=(containerd containerd-shim-runc-v2 runc skep-verify skep-restic)
 
 # No setting of this machine may change a byte.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) GOTOOLCHAIN=go$(sed -n 's/^go //p' go.mod)
@@ -50,6 +50,7 @@ for arch in "${arches[@]}"; do
 	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS $SHIM_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
 	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags '-s -w' -o "$bin/skep-verify" .
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/restic -ldflags '-s -w' -tags "$RESTIC_TAGS" -o "$bin/skep-restic" github.com/restic/restic/cmd/restic
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"
 	cat "$bin/ctl" "$bin/runtime.zip" | gzip -n >"$out/ctl_linux_$arch.gz"
 done

@@ -14,7 +14,7 @@ amd64) packages+=,gcc-aarch64-linux-gnu ;;
 esac
 mmdebstrap --quiet --variant=apt --include="$packages" --dpkgopt=force-unsafe-io bookworm "$root"
 git clone -q --no-local -c advice.detachedHead=false . "$root/srv/again"
-for module in . tools/runtime tools/verify tools/nfpm; do go mod download -C "$root/srv/again/$module"; done
+for module in . tools/runtime tools/verify tools/restic tools/nfpm; do go mod download -C "$root/srv/again/$module"; done
 [ ! -f "$release/skep.signers" ] || cp "$release/skep.signers" "$root/srv/key"
 [ -z "${APT_SOURCES-}" ] || cp "$APT_SOURCES" "$root/srv/sources.list"
 cp /etc/hosts "$root/etc/"

@@ -14,13 +14,16 @@ RUNTIME_TAGS := no_btrfs no_devmapper no_zfs no_cri no_aufs no_tracing
 # Each container has a shim, which speaks only ttrpc.
 SHIM_TAGS    := no_grpc
 RUNC_TAGS    := seccomp,netgo,osusergo
+# As in restic's own releases.
+RESTIC_TAGS  := disable_grpc_modules
 CONTAINERD   := github.com/containerd/containerd/v2/cmd
 RUNC         := github.com/opencontainers/runc
 
 RUNTIME := $(call pinned,runtime,,$(RUNTIME_TAGS) $(SHIM_TAGS) $(RUNC_TAGS) $(FIPS))
 VERIFY  := $(call pinned,verify,$(filter-out %_test.go,$(wildcard tools/verify/*.*)),$(FIPS))/skep-verify
-# The runtime and skep-verify as an archive for the self-contained binary.
-BUNDLE  := $(RUNTIME)/$(notdir $(call cached,bundle,tools/release/main.go,$(notdir $(VERIFY:/skep-verify=)))).zip
+RESTIC  := $(call pinned,restic,,$(RESTIC_TAGS) $(FIPS))/skep-restic
+# The runtime, skep-verify and skep-restic as an archive for the self-contained binary.
+BUNDLE  := $(RUNTIME)/$(notdir $(call cached,bundle,tools/release/main.go,$(notdir $(VERIFY:/skep-verify=) $(RESTIC:/skep-restic=)))).zip
 
 # The commands $(1) of Go for containerd, for its shim and for runc, which needs cgo.
 go-containerd = $(PRODUCT) $(GO) $(1) -C tools/runtime -tags '$(RUNTIME_TAGS)'
@@ -31,7 +34,7 @@ go-runc       = $(PRODUCT) CGO_ENABLED=1 $(GO) $(1) -C tools/runtime -tags $(RUN
 
 copy-to-bin = @mkdir -p bin; for file in $(filter /%,$^); do cmp -s $$file bin/$$(basename $$file) || install -m 0755 $$file bin/; done
 
-runtime: node-runtime $(RUNTIME)/ctr $(VERIFY) ## build containerd, its shim, ctr, runc and skep-verify into bin/
+runtime: node-runtime $(RUNTIME)/ctr $(VERIFY) $(RESTIC) ## build containerd, its shim, ctr, runc, skep-verify and skep-restic into bin/
 	$(copy-to-bin)
 
 node-runtime: $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/runc
@@ -55,7 +58,10 @@ $(RUNTIME)/static/runc:
 $(VERIFY):
 	$(PRODUCT) $(GO) build -C tools/verify -buildvcs=false -ldflags '-s -w' -o $@ .
 
-$(BUNDLE): $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc $(VERIFY)
+$(RESTIC):
+	$(PRODUCT) $(GO) build -C tools/restic -tags $(RESTIC_TAGS) -buildvcs=false -ldflags '-s -w' -o $@ github.com/restic/restic/cmd/restic
+
+$(BUNDLE): $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc $(VERIFY) $(RESTIC)
 	$(PRODUCT) $(GO) run -C tools/release . $@ $^
 
 # --- the programs of integration/cmd ---

@@ -31,7 +31,7 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 	@$(MAKE) release-files
 
 release-files: $(NFPM)
-	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' SHIM_TAGS='$(SHIM_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
+	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' SHIM_TAGS='$(SHIM_TAGS)' RESTIC_TAGS='$(RESTIC_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
 
 release-record: as-root lab-packages build runtime ## write what this commit, a release, offers and stores into integration/released (as root)
 	@tools/packages.sh curl=curl openssl=openssl

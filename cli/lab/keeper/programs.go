@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/lab/hosts"
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/verifier"
 )
@@ -35,12 +36,12 @@ func provideRuntime(l *hosts.Lab, bin string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc", verifier.Program} {
+	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc", verifier.Program, backupspec.Restic} {
 		path, err := exec.LookPath(filepath.Join(filepath.Dir(self), name))
 		if err != nil {
 			path, err = exec.LookPath(name)
 		}
-		if err != nil && name == verifier.Program { // only identities need it
+		if err != nil && (name == verifier.Program || name == backupspec.Restic) { // only identities and backups need them
 			continue
 		}
 		if err != nil {

@@ -26,8 +26,9 @@ func newFixture(t *testing.T) *fixture {
 	f.write("go.mod", header+"require a.test/lib v1.2.3\nrequire a.test/untagged v0.0.0-20260101000000-0123456789ab\n")
 	f.write("tools/runtime/go.mod", header+"tool a.test/runc/cmd\nrequire a.test/runc v1.2.3 // indirect\n")
 	f.write("tools/verify/go.mod", header+"require a.test/sign v1.2.3\n")
+	f.write("tools/restic/go.mod", header+"tool a.test/restic/cmd\nrequire a.test/restic v1.2.3 // indirect\n")
 	f.write(exceptionsFile, "# none\n")
-	for _, module := range []string{"a.test/lib", "a.test/runc", "a.test/sign"} {
+	for _, module := range []string{"a.test/lib", "a.test/runc", "a.test/sign", "a.test/restic"} {
 		f.publish(module, "v1.2.3", "v1.3.0")
 	}
 	f.publish("a.test/indirect", "v1.0.0", "v1.0.1")

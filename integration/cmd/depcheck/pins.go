@@ -13,10 +13,14 @@ import (
 // goName stands for Go itself among module paths. Its versions are written like those of modules: v1.26.8.
 const goName = "go"
 
-const runtimeDir = "tools/runtime"
+// These modules only pin the programs of other projects.
+const (
+	runtimeDir = "tools/runtime"
+	resticDir  = "tools/restic"
+)
 
 // shippedModules are the folders of the modules whose programs are in a release.
-var shippedModules = []string{".", runtimeDir, "tools/verify"}
+var shippedModules = []string{".", runtimeDir, "tools/verify", resticDir}
 
 // pins maps a module path, or goName, to the versions that the shipped modules require.
 type pins map[string][]string
@@ -27,7 +31,7 @@ func (p pins) add(name, version string) {
 	}
 }
 
-// readPins returns the versions of Go, of the direct dependencies and of the modules of the runtime's programs.
+// readPins returns the versions of Go, of the direct dependencies, of restic and of the modules of the runtime's programs.
 func readPins(root string) (pins, error) {
 	all := pins{}
 	for _, dir := range shippedModules {
@@ -44,7 +48,7 @@ func readPins(root string) (pins, error) {
 			return nil, fmt.Errorf("read %s/go.mod: no version of Go", dir)
 		}
 		for _, r := range file.Require {
-			if !r.Indirect || dir == runtimeDir && providesTool(file, r.Mod.Path) {
+			if !r.Indirect || (dir == runtimeDir || dir == resticDir) && providesTool(file, r.Mod.Path) {
 				all.add(r.Mod.Path, r.Mod.Version)
 			}
 		}

@@ -22,15 +22,17 @@ func moduleOfSkep(t *testing.T, dir string) *modfile.File {
 
 // With two versions of a module, Go compiles its packages and all their importers twice.
 func TestSharedModulesHaveOneVersion(t *testing.T) {
+	// restic keeps the versions with which its authors have tested it.
+	aligned := slices.DeleteFunc(slices.Clone(shippedModules), func(dir string) bool { return dir == resticDir })
 	newest := map[string]string{}
-	for _, dir := range shippedModules {
+	for _, dir := range aligned {
 		for _, r := range moduleOfSkep(t, dir).Require {
 			if semver.Compare(r.Mod.Version, newest[r.Mod.Path]) > 0 {
 				newest[r.Mod.Path] = r.Mod.Version
 			}
 		}
 	}
-	for _, dir := range shippedModules {
+	for _, dir := range aligned {
 		var updates []string
 		for _, r := range moduleOfSkep(t, dir).Require {
 			if want := newest[r.Mod.Path]; r.Mod.Version != want {

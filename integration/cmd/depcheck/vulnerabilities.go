@@ -31,6 +31,7 @@ func targets(runtimeTags string) []target {
 		{name: "runc", dir: runtimeDir, cgo: "1", tags: "seccomp,netgo,osusergo",
 			packages: []string{"github.com/opencontainers/runc"}},
 		{name: "skep-verify", dir: "tools/verify", cgo: "0", packages: []string{"."}},
+		{name: "skep-restic", dir: resticDir, cgo: "0", tags: "disable_grpc_modules", packages: []string{"github.com/restic/restic/cmd/restic"}},
 	}
 }
 

@@ -46,7 +46,7 @@ func TestAnUnreachableDatabaseIsReportedAndFailsIfRequired(t *testing.T) {
 func TestABrokenScanFails(t *testing.T) {
 	for _, broken := range []string{prints(withDatabase) + "; exit 1", "true", prints(withDatabase + `{"finding":`)} {
 		newScanFixture(t, broken, "true").expect(1, "nothing was scanned")
-		newScanFixture(t, prints(withDatabase), broken).expect(4, "FAIL ctl: scan for vulnerabilities")
+		newScanFixture(t, prints(withDatabase), broken).expect(5, "FAIL ctl: scan for vulnerabilities")
 	}
 }
 

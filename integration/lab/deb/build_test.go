@@ -86,7 +86,7 @@ func upgraded(t *testing.T, bin string) string {
 	if _, err := command(t.Context(), env, "go", "build", "-C", root, "-trimpath", "-ldflags", flags, "-o", dir+"/ctl", "./cmd/ctl"); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc", "skep-verify"} {
+	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc", "skep-verify", "skep-restic"} {
 		from, err := filepath.Abs(filepath.Join(bin, name))
 		if err == nil {
 			err = os.Symlink(from, filepath.Join(dir, name))

@@ -96,6 +96,7 @@ func install(s *fixture.Stage) {
 		"-rwxr-xr-x root /usr/lib/skep/containerd-shim-runc-v2\n",
 		"-rwxr-xr-x root /usr/lib/skep/ctl\n",
 		"-rwxr-xr-x root /usr/lib/skep/runc\n",
+		"-rwxr-xr-x root /usr/lib/skep/skep-restic\n",
 		"-rwxr-xr-x root /usr/lib/skep/skep-verify\n",
 		"-rw-r--r-- root /usr/lib/systemd/system/skep.service\n",
 		"-rw-r----- root /etc/default/skep\n",

@@ -18,8 +18,9 @@ const nextVersion = "v99.0.0"
 // pack builds the deb or rpm of a ctl, and returns its path.
 func (s stage) pack(format, ctl string) string {
 	bin, built := s.TempDir(), filepath.Dir(os.Getenv("SKEP_BUNDLE"))
+	beside := filepath.Dir(os.Getenv("SKEP_BIN"))
 	s.command("ln", "-s", ctl, built+"/containerd", built+"/containerd-shim-runc-v2", built+"/static/runc",
-		filepath.Join(filepath.Dir(os.Getenv("SKEP_BIN")), "skep-verify"), bin)
+		beside+"/skep-verify", beside+"/skep-restic", bin)
 	return s.command("env", "COMPRESSION=gzip:1", root+"/packaging/"+format+".sh", bin, os.Getenv("SKEP_NFPM"), s.TempDir())
 }
 
