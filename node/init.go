@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -338,7 +339,7 @@ func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containe
 		return sharedRuntime{n.cfg.Environment.Runtime(who.Cluster, who.Node, identities)}, nil
 	}
 	return containerd.New(containerd.Config{
-		Address: n.containerdAddress(), Cluster: who.Cluster, Node: who.Node,
+		Address: n.containerdAddress(), Cluster: who.Cluster, Node: who.Node, BundleDirs: bundle.Parents(n.cfg.StateDir),
 		StateDir: filepath.Join(n.cfg.StateDir, agentDir), RunDir: n.cfg.RunDir, HostsDir: n.cfg.HostsDir,
 		CredentialHelpers: n.cfg.CredentialHelpers, CredentialHelperEnv: n.cfg.CredentialHelperEnv,
 		CgroupParent: n.cfg.CgroupParent, Network: network, Volumes: n.volumes, Output: output, Guards: guards, Identities: identities,

@@ -15,6 +15,7 @@ import (
 	"github.com/containerd/platforms"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -29,6 +30,9 @@ var syncLayers = client.WithUnpackApplyOpts(diff.WithSyncFs(true))
 // checking whether the tag has changed in the registry. While the registry is away, the result
 // can have another name, see substitute. auth may be nil.
 func (r *Runtime) image(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth) (client.Image, error) {
+	if ref == backupspec.Image {
+		return r.backupImage(ctx)
+	}
 	img, pulled, err := r.pullMissing(ctx, ref, auth)
 	if errors.As(err, new(awayError)) {
 		img, err = r.substitute(ctx, ref, service, err)

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
 )
 
@@ -187,6 +188,9 @@ func namedImages(index []byte) (found []images.Image, err error) {
 			return nil, fmt.Errorf("image %.200q: %w", text, err)
 		}
 		img := images.Image{Name: reference.TagNameOnly(name).String(), Target: m}
+		if img.Name == backupspec.Image {
+			return nil, fmt.Errorf("image %s: each node makes this image itself: give yours another name", img.Name)
+		}
 		if pinned, is := name.(reference.Digested); is && pinned.Digest() != m.Digest {
 			return nil, fmt.Errorf("image %s has the digest %.100s", img.Name, m.Digest)
 		}

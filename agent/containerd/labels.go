@@ -40,6 +40,8 @@ const (
 	// labelServices is on images that were pulled with the login of a service: "private", and the ids of the
 	// services that were able to pull the image.
 	labelServices = "skep.services"
+	// labelSources identifies the files of this host from which the backup image was made.
+	labelSources = "skep.sources"
 )
 
 // Labels of the leases of loads.

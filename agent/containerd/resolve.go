@@ -15,6 +15,7 @@ import (
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,7 +32,9 @@ func (r *Runtime) ResolveImage(ctx context.Context, image string, auth *modelv1.
 	if _, has := named.(reference.Digested); has {
 		return named.String(), nil
 	}
-	named = reference.TagNameOnly(named)
+	if named = reference.TagNameOnly(named); named.String() == backupspec.Image {
+		return backupspec.Image, nil
+	}
 	ctx = r.withNamespace(ctx)
 	var found imagespec.Descriptor
 	err = r.askRegistry(ctx, named.String(), auth, func(creds credentials) (err error) {
@@ -56,6 +59,9 @@ func (r *Runtime) ImagePlatforms(ctx context.Context, image string, auth *modelv
 		return nil, fmt.Errorf("image %q: %w: %w", image, errdefs.ErrInvalidArgument, err)
 	}
 	ref := reference.TagNameOnly(named).String()
+	if ref == backupspec.Image { // each node has it
+		return nil, nil
+	}
 	if known := r.platforms.of(ref); known != nil {
 		return known, nil
 	}

@@ -60,6 +60,8 @@ type Config struct {
 	StateDir string
 	// RunDir holds the pipes of additional processes in containers, and temporary files. Empty means StateDir.
 	RunDir string
+	// BundleDirs are the places for the programs that this one contains, see bundle.Parents.
+	BundleDirs []string
 	// HostsDir is the directory of containerd's hosts.toml files. Empty means
 	// /etc/containerd/certs.d.
 	HostsDir string
