@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/cli/volume/backup"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -29,7 +30,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "volume",
 		Usage:       "create, inspect and remove volumes, which keep the data of services",
-		Subcommands: []*cli.Command{create(s), inspect(s), ls(s), move(s), prune(s), rm(s), unpin(s)},
+		Subcommands: []*cli.Command{backup.Command(s), create(s), inspect(s), ls(s), move(s), prune(s), backup.RestoreCommand(s), rm(s), unpin(s)},
 	}
 }
 

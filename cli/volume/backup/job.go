@@ -1,0 +1,129 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// cleanupTimeout limits the removal of a job or a secret, also after an interrupt. The object then stays.
+const cleanupTimeout = 5 * time.Second
+
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
+
+func nameOf(v *controlv1.ServiceView) string { return v.GetService().GetSpec().GetName() }
+
+// sourcesOf returns the volumes that a task mounts, by their names in the backup.
+func sourcesOf(t *modelv1.TaskTemplate) map[string]string {
+	sources := map[string]string{}
+	for _, m := range t.GetContainer().GetMounts() {
+		sources[path.Base(m.GetTarget())] = m.GetSource()
+	}
+	return sources
+}
+
+// volumeMount returns the mount of the volume source for the files that a backup has under name.
+func volumeMount(source, name string) *modelv1.Mount {
+	return &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: source, Target: path.Join(backupspec.DataDir, name)}
+}
+
+// templateLike returns a copy of base, which keeps the networks and limits that an operator has given a job. base may be nil.
+func templateLike(base *modelv1.TaskTemplate) *modelv1.TaskTemplate {
+	return cmp.Or(proto.CloneOf(base), &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: backupspec.Image}})
+}
+
+// template returns the template of a task with the repository. Without a node, it runs on any.
+func (r *repository) template(task backupspec.Task, node []byte, mounts []*modelv1.Mount) *modelv1.TaskTemplate {
+	t := templateLike(r.access)
+	task.Repository = r.location
+	t.Container.Args, t.Container.Mounts, t.Placement = task.Args(), mounts, nil
+	if node != nil {
+		t.Placement = &modelv1.Placement{Constraints: []string{onNode(node)}}
+	}
+	if t.GetLogDriver().GetName() != "local" { // the result is in the output
+		t.LogDriver = nil
+	}
+	return t
+}
+
+func onNode(node []byte) string { return "node.id==" + formatter.ID(node) }
+
+// jobSpec returns the spec of a job with one task, which is not restarted.
+func jobSpec(name string) *modelv1.ServiceSpec {
+	return &modelv1.ServiceSpec{
+		Name: name, Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}},
+		Restart: &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE},
+	}
+}
+
+// createJob creates a job, and returns the warnings of the managers.
+func (r *repository) createJob(ctx context.Context, spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) ([]string, error) {
+	req := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: spec, Template: t}
+	if job := r.scheduledJob(); job != nil && len(t.GetNetworks()) == 0 { // the default of the swarm can be another one
+		req.Networks = []*controlv1.NetworkRef{{Ref: "host"}}
+	}
+	r.api.Waiting("the swarm to accept job %s", spec.GetName())
+	resp, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateService, req)
+	return resp.GetWarnings(), err
+}
+
+func (r *repository) getJob(ctx context.Context, name string) (*controlv1.ServiceView, error) {
+	resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: name})
+	return resp.GetService(), err
+}
+
+// startRun changes a job and starts a run, in place of one in progress.
+func (r *repository) startRun(ctx context.Context, name string, change func(*controlv1.ServiceView)) error {
+	for try := 1; ; try++ {
+		v, err := r.getJob(ctx, name)
+		if err != nil {
+			return err
+		}
+		force := v.GetTemplate().GetForce()
+		change(v)
+		v.Template.Force = force + 1
+		_, err = conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.UpdateService, &controlv1.UpdateServiceRequest{
+			RequestId: conn.RequestID(), Ref: name, Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: v.GetTemplate(),
+		})
+		if !conn.RetriesConflict(err, try) {
+			return err
+		}
+	}
+}
+
+func (r *repository) removeJob(ctx context.Context, name string) {
+	ctx, stop := cleanupContext(ctx)
+	defer stop()
+	_, err := conn.Change(ctx, r.api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name})
+	if err != nil && !errdefs.IsNotFound(err) {
+		r.api.Streams().Warn(fmt.Sprintf("job %s is left (%v); remove it with: ctl service rm %[1]s", name, err))
+	}
+}
+
+// list returns the backups, oldest first. It runs a job for that, with [backupspec.List] or [backupspec.Init].
+func (r *repository) list(ctx context.Context, action backupspec.Action, node []byte) ([]backupspec.Backup, error) {
+	name := fmt.Sprintf("%s-%s-%s", r.name, action, id.New().Short())
+	_, err := r.createJob(ctx, jobSpec(name), r.template(backupspec.Task{Action: action}, node, nil))
+	if err == nil || conn.OutcomeUnknown(err) {
+		defer r.removeJob(ctx, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := r.awaitRun(ctx, name, "open the backups of "+r.name)
+	return result.Backups, err
+}

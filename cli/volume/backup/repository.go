@@ -1,0 +1,167 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/sealed"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// jobSuffix follows the name of a repository in that of its scheduled job.
+const jobSuffix = "-backup"
+
+var (
+	// validName leaves room for the suffixes of jobs and secrets.
+	validName = regexp.MustCompile(`^[a-zA-Z0-9][\w-]{0,38}$`)
+	// validKey accepts only what a shell passes unchanged to openssl, for a restore without Skep.
+	validKey = regexp.MustCompile(`^[!-~]{32,512}$`)
+)
+
+// maxKeyFile limits the bytes that are read of a key file.
+const maxKeyFile = 4096
+
+// A repository has the backups of one job.
+type repository struct {
+	api            *conn.Conn
+	name, location string
+	// access is the template of a task that can open the repository.
+	access *modelv1.TaskTemplate
+	// jobs are all services with the backup image, as they were at the start of the command.
+	jobs []*controlv1.ServiceView
+	// ownSecret is the name of the secret that the command has stored, or "".
+	ownSecret string
+}
+
+func repositoryFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "repository", Usage: "the backups are below `LOCATION`, such as s3:HOST/BUCKET or rest:https://HOST"},
+		&cli.StringFlag{Name: "login", Usage: "the `SECRET` with the credentials of the store, as lines NAME=VALUE"},
+		&cli.StringFlag{Name: "key-file", TakesFile: true, Usage: "the key that encrypts the backups is in `FILE`"},
+		&cli.StringFlag{Name: "name", Usage: "the repository is LOCATION/`NAME`, and its job NAME-backup", DefaultText: "the first volume"},
+	}
+}
+
+// openRepository returns the repository that the flags describe, or else that of the job with the first volume. The caller closes it.
+func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repository, error) {
+	r := &repository{api: api, name: cmp.Or(c.String("name"), c.Args().First())}
+	if !c.IsSet("repository") && !c.IsSet("key-file") && !c.IsSet("login") {
+		if err := r.readJobs(ctx); err != nil {
+			return nil, err
+		}
+		return r, r.useJobOf(c.Args().First(), c.String("name"))
+	}
+	password, err := r.readFlags(c)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.readJobs(ctx); err != nil {
+		return nil, err
+	}
+	return r, r.useSecrets(ctx, password, c.String("login"))
+}
+
+// readFlags sets the location, and returns the password.
+func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err error) {
+	switch {
+	case c.String("repository") == "" || c.String("key-file") == "":
+		return password, iostreams.UsageError("%s: want both --repository and --key-file", iostreams.CommandPath(c.Command.HelpName))
+	case !validName.MatchString(r.name):
+		return password, iostreams.WithHint(iostreams.UsageError("name %.60q: want at most 39 letters, digits, _ and -", r.name), "choose one with --name")
+	}
+	r.location = strings.TrimRight(c.String("repository"), "/") + "/" + r.name
+	if err := backupspec.CheckRepository(r.location); err != nil {
+		return password, iostreams.UsageError("%v", err)
+	}
+	text, err := r.api.Streams().ReadText(c.String("key-file"), maxKeyFile)
+	if err != nil {
+		return password, err
+	}
+	key := bytes.TrimSpace(text)
+	if !validKey.Match(key) {
+		return password, iostreams.WithHint(iostreams.UsageError("--key-file %s: want one line of 32 to 512 characters without spaces", c.String("key-file")),
+			"for a new repository, create one with: openssl rand -hex 32")
+	}
+	return backupspec.Password(sealed.NewSecret(key), r.name), nil
+}
+
+func (r *repository) readJobs(ctx context.Context) error {
+	ctx, stop := context.WithTimeout(ctx, conn.AnswerTimeout)
+	defer stop()
+	if err := conn.NeedFeatureLevel(ctx, r.api, "a backup of a volume", featurelevel.Fifth); err != nil {
+		return err
+	}
+	services, err := conn.ListServices(ctx, r.api, nil)
+	r.jobs = slices.DeleteFunc(services, func(v *controlv1.ServiceView) bool {
+		return !backupspec.HasImage(v.GetTemplate()) || v.GetService().GetRemoving()
+	})
+	return err
+}
+
+// scheduledJob returns the job that saves to the repository, or nil.
+func (r *repository) scheduledJob() *controlv1.ServiceView {
+	for _, v := range r.jobs {
+		if nameOf(v) == r.name+jobSuffix {
+			return v
+		}
+	}
+	return nil
+}
+
+// useJobOf takes the location and the secrets from the job with the name, or without one from the only job that saves volume.
+func (r *repository) useJobOf(volume, name string) error {
+	var names []string
+	for _, v := range r.jobs {
+		task, its := backupspec.TaskOf(v.GetTemplate()), strings.TrimSuffix(nameOf(v), jobSuffix)
+		if task.Action == backupspec.Save && (name == its || name == "" && sourcesOf(v.GetTemplate())[volume] == volume) {
+			r.name, r.location, r.access, names = its, task.Repository, v.GetTemplate(), append(names, its)
+		}
+	}
+	switch {
+	case len(names) > 1:
+		return iostreams.WithHint(iostreams.UsageError("volume %s has %d backup jobs", volume, len(names)), "choose one: --name "+strings.Join(names, ", --name "))
+	case len(names) == 0:
+		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotFound, "no backup job found for %s", r.name), "name the backups with --repository, --login and --key-file")
+	}
+	return nil
+}
+
+// useSecrets stores the password. The name of its secret depends on it, so that a wrong key never replaces the right one.
+func (r *repository) useSecrets(ctx context.Context, password sealed.Secret, login string) error {
+	r.ownSecret = fmt.Sprintf("%s%s-key-%.4x", r.name, jobSuffix, sha256.Sum256(password.Reveal()))
+	r.access = templateLike(r.scheduledJob().GetTemplate())
+	r.access.Secrets = []*modelv1.FileReference{{Name: r.ownSecret, Target: backupspec.PasswordFile}}
+	if login != "" {
+		r.access.Secrets = append(r.access.Secrets, &modelv1.FileReference{Name: login, Target: backupspec.LoginFile})
+	}
+	_, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateSecret,
+		&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: &modelv1.FileSpec{Name: r.ownSecret}, Data: password.Reveal()})
+	if errdefs.IsAlreadyExists(err) {
+		return nil
+	}
+	return err
+}
+
+// close removes the secret with the password, unless a job uses it.
+func (r *repository) close(ctx context.Context) {
+	ctx, stop := cleanupContext(ctx)
+	defer stop()
+	if r.ownSecret != "" { // the managers refuse it while a job needs the secret
+		_, _ = conn.Change(ctx, r.api, controlv1.ControlClient.RemoveSecret, &controlv1.RemoveSecretRequest{RequestId: conn.RequestID(), Ref: r.ownSecret})
+	}
+}

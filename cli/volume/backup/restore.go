@@ -1,0 +1,208 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// RestoreCommand returns "ctl volume restore".
+func RestoreCommand(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:      "restore",
+		Usage:     "restore volumes from a backup, and keep their present data",
+		ArgsUsage: "VOLUME...",
+		Description: "A job fills a new volume, which then takes the name. If the command is interrupted, repeat it. " +
+			"Without a backup job, as in a new swarm, give --repository, --login and --key-file.",
+		Flags: append([]cli.Flag{
+			&cli.StringFlag{Name: "to", Usage: "restore on `NODE`", DefaultText: "the node of the volume"},
+			&cli.StringFlag{Name: "backup", Usage: "restore the backup with this `ID`", DefaultText: "the latest"},
+			&cli.StringFlag{Name: "as", Usage: "leave the volume alone, and create the new `VOLUME`"},
+			&cli.StringSliceFlag{Name: "host-is-off", Usage: "confirm that the silent `NODE` of the volume is switched off"},
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask to confirm the choice of the backup"},
+			conn.TimeoutFlag(transferTimeout),
+		}, repositoryFlags()...),
+		Before: checkRestoreFlags,
+		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+			repo, err := openRepository(ctx, c, api)
+			if err != nil {
+				return err
+			}
+			defer repo.close(ctx)
+			r := restore{repository: repo, volumes: c.Args().Slice(), as: c.String("as"), hostsOff: c.StringSlice("host-is-off")}
+			return r.run(ctx, c)
+		}),
+	}
+}
+
+// checkRestoreFlags also refuses empty values: an unset variable in a script must not turn a drill into a real restore.
+func checkRestoreFlags(c *cli.Context) error {
+	switch {
+	case c.IsSet("backup") && c.String("backup") == "":
+		return iostreams.UsageError("--backup: the id is empty")
+	case !c.IsSet("as"):
+	case c.NArg() > 1:
+		return iostreams.UsageError("--as needs one volume, got %d", c.NArg())
+	default:
+		if err := volumespec.ValidateName(c.String("as")); err != nil {
+			return iostreams.UsageError("--as: %v", err)
+		}
+	}
+	return requireVolumes(c)
+}
+
+// A restore is one run of the command.
+type restore struct {
+	*repository
+	// volumes are the names in the backup. as is the new name of the only one, or "".
+	volumes  []string
+	as       string
+	hostsOff []string
+	node     *modelv1.Node
+	backup   backupspec.Backup
+}
+
+func (r *restore) run(ctx context.Context, c *cli.Context) error {
+	if err := r.findNode(ctx, c.String("to")); err != nil {
+		return err
+	}
+	backups, err := r.list(ctx, backupspec.List, r.node.GetId())
+	if err != nil {
+		return err
+	}
+	if r.backup, err = choose(backups, r.volumes, c.String("backup")); err != nil {
+		return err
+	}
+	d := r.planDownload()
+	check := r.replacement(d)
+	check.DryRun = true
+	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {
+		return err
+	}
+	r.api.Streams().Info("Backup %s is of %s, and has %s.", shortID(r.backup), r.timeOf(r.backup), formatter.Bytes(r.backup.Size))
+	if r.as == "" {
+		question := "Restore " + strings.Join(r.volumes, ", ") + " on node " + formatter.NodeName(r.node) + ", without the changes since then?"
+		if err := confirm(ctx, c, r.api, question, "--force confirms the backup, and --backup ID chooses another one"); err != nil {
+			return err
+		}
+	}
+	if err := r.download(ctx, d); err != nil {
+		return err
+	}
+	return r.replace(ctx, d)
+}
+
+// findNode sets the node that gets the data. Without a ref, it is that of the first volume.
+func (r *restore) findNode(ctx context.Context, ref string) error {
+	const hint = `choose a node with --to; "ctl node ls" lists them`
+	if ref == "" {
+		resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: r.volumes[0]})
+		if err != nil {
+			return refuse(hint, "%v", err)
+		}
+		ref = formatter.ID(resp.GetVolume().GetNode())
+	}
+	nodes, _, err := conn.ListNodes(ctx, r.api, nil)
+	if err != nil {
+		return err
+	}
+	r.node, err = readyNode(nodes, ref)
+	if err != nil {
+		return iostreams.WithHint(err, hint)
+	}
+	if r.node.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_ACTIVE {
+		return refuse("choose another one with --to, or run: ctl node update --availability active "+formatter.ID(r.node.GetId()),
+			"node %s is paused or drained, so it cannot run the restore", formatter.NodeName(r.node))
+	}
+	return nil
+}
+
+// readyNode returns the ready node with a name or id. A new host often has the name of the lost one.
+func readyNode(nodes []*controlv1.NodeView, ref string) (found *modelv1.Node, err error) {
+	err = rpc.Errorf(errdefs.ErrNotFound, "node %.100s not found", ref)
+	for _, v := range nodes {
+		switch n := v.GetNode(); {
+		case !slices.Contains([]string{formatter.NodeName(n), formatter.ID(n.GetId()), formatter.ShortID(n.GetId())}, ref):
+		case n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY:
+			err = rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is not ready", formatter.NodeName(n))
+		case found != nil:
+			return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "node %s is ambiguous: use its id", ref)
+		default:
+			found = n
+		}
+	}
+	if found == nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// choose returns the backup with all volumes whose id begins with prefix, or for "" the latest.
+func choose(backups []backupspec.Backup, volumes []string, prefix string) (backupspec.Backup, error) {
+	found := slices.DeleteFunc(withVolumes(backups, volumes), func(b backupspec.Backup) bool { return !strings.HasPrefix(b.ID, prefix) })
+	var err error
+	switch names := strings.Join(volumes, " and "); {
+	case len(found) == 0 && prefix == "":
+		err = rpc.Errorf(errdefs.ErrNotFound, "the repository has no backup of %s", names)
+	case len(found) == 0:
+		err = rpc.Errorf(errdefs.ErrNotFound, "backup %.64s of %s not found", prefix, names)
+	case len(found) > 1 && prefix != "":
+		err = iostreams.UsageError("--backup %s: the ids of %d backups begin with it", prefix, len(found))
+	default:
+		return found[len(found)-1], nil
+	}
+	return backupspec.Backup{}, iostreams.WithHint(err, `"ctl volume backup ls `+volumes[0]+`" lists the backups`)
+}
+
+// newName returns the name that a volume of the backup gets.
+func (r *restore) newName(volume string) string { return cmp.Or(r.as, volume) }
+
+func (r *restore) replacement(d download) *controlv1.ReplaceVolumesRequest {
+	req := &controlv1.ReplaceVolumesRequest{
+		RequestId: conn.RequestID(), Sources: map[string]string{}, Node: formatter.ID(r.node.GetId()), HostsOff: r.hostsOff, OnlyNew: r.as != "",
+	}
+	for volume, source := range d.sources {
+		req.Sources[r.newName(volume)] = source
+	}
+	return req
+}
+
+// replace gives the downloaded volumes their names. The job stays until then, so that the next command finds them.
+func (r *restore) replace(ctx context.Context, d download) error {
+	s, req := r.api.Streams(), r.replacement(d)
+	r.api.Waiting("the volumes to be replaced; the same command continues")
+	for awaited := ""; ; {
+		resp, err := conn.Change(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, req)
+		switch {
+		case err != nil:
+			return iostreams.WithHint(err, "the same command continues the restore")
+		case resp.GetAwaited() == "":
+			r.removeJob(ctx, d.job)
+			s.Warnings(resp.GetWarnings())
+			for _, kept := range resp.GetKept() {
+				s.Info("The former data stays as %s.", kept)
+			}
+			return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(req.GetSources())), "\n"))
+		case resp.GetAwaited() != awaited:
+			awaited = resp.GetAwaited()
+			s.Info("Waiting for %s.", awaited)
+		}
+		if err := r.api.Pause(ctx); err != nil {
+			return err
+		}
+	}
+}
