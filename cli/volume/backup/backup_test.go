@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func commandLine(t *testing.T, command *cli.Command, line string) *cli.Context {
+	t.Helper()
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	var err error
+	for _, f := range command.Flags {
+		err = errors.Join(err, f.Apply(set))
+	}
+	if err := errors.Join(err, set.Parse(strings.Fields(line))); err != nil {
+		t.Fatal(err)
+	}
+	return cli.NewContext(cli.NewApp(), set, nil)
+}
+
+// expect checks that the error contains want, or without one that the result equals it.
+func expect(t *testing.T, input, result string, err error, want string) {
+	t.Helper()
+	if err == nil && result != want || err != nil && !strings.Contains(err.Error(), want) {
+		t.Errorf("%s: got %q, %v; want %q", input, result, err, want)
+	}
+}
+
+func jobWith(name string, t *modelv1.TaskTemplate) *controlv1.ServiceView {
+	return &controlv1.ServiceView{Service: &modelv1.Service{Spec: jobSpec(name)}, Template: t}
+}
+
+func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
+	t.Parallel()
+	m := volumeMount("db", "db")
+	m.VolumeSnapshot = &modelv1.VolumeSnapshot{Method: modelv1.VolumeSnapshot_METHOD_NONE}
+	keepsAll := jobWith("db-backup", (&repository{location: "s3:host/db"}).template(backupspec.Task{Action: backupspec.Save}, nil, []*modelv1.Mount{m}))
+	for line, want := range map[string]string{
+		"":                               "@hourly 1h0m0s 0 METHOD_NONE []",
+		"--keep 7d --schedule @daily":    "@daily 24h0m0s 7 METHOD_NONE []",
+		"--max-pause 9s":                 "@hourly 1h0m0s 0 METHOD_FREEZE []",
+		"--command dump":                 "@hourly 1h0m0s 0 METHOD_COMMAND [/bin/sh -c dump]",
+		"--command dump other":           "one volume",
+		"--snapshot command":             "needs --command",
+		"--snapshot lvm":                 "want freeze, command or none",
+		"--snapshot none --max-pause 1s": "applies only",
+		"--max-pause 31s":                "at most 30s",
+		"--keep 7":                       "want 2d",
+		"--schedule often":               "--schedule",
+	} {
+		p, err := policyOf(keepsAll).withFlags(commandLine(t, create(nil), line+" db"), time.Unix(1e9, 0))
+		got := fmt.Sprint(p.schedule.GetCron(), " ", time.Duration(p.schedule.GetDeadline()), p.keepDays, p.snapshot.GetMethod(), p.snapshot.GetCommand())
+		expect(t, line, got, err, want)
+	}
+}
+
+func TestAKeyIsOneLongLineThatNoErrorQuotes(t *testing.T) {
+	t.Parallel()
+	key := strings.Repeat("k", 32)
+	const ofOpenSSL = "798a3d3fe25a2d40784557df2e6d20a81b850951f651f601b1e898eb11e65c97"
+	for text, want := range map[string]string{key: ofOpenSSL, key + "\r\n": ofOpenSSL, key[1:]: "32 to 512", key + "\n" + key: "one line"} {
+		r := repository{name: "db", api: conn.New(iostreams.Streams{In: strings.NewReader(text)}.WithDefaults(), nil)}
+		password, err := r.readFlags(commandLine(t, create(nil), "--repository s3:host/bucket/ --key-file - db"))
+		expect(t, text, string(password.Reveal()), err, want)
+		if r.location != "s3:host/bucket/db" || strings.Contains(fmt.Sprint(err), "kkk") {
+			t.Errorf("location %s, error %v", r.location, err)
+		}
+	}
+}
+
+func TestAnEmptyValueNeverMeansARealRestoreOfTheLatestBackup(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{"--as= db": "--as", "--backup= db": "empty", "--as drill db files": "one volume", "db db": "twice", "--as drill db": "ok"} {
+		expect(t, line, "ok", checkRestoreFlags(commandLine(t, RestoreCommand(nil), line)), want)
+	}
+}
+
+func TestTheLatestBackupIsTheLastOneWithAllVolumes(t *testing.T) {
+	t.Parallel()
+	backups := []backupspec.Backup{{ID: "a1", Volumes: []string{"db", "files"}}, {ID: "a2", Volumes: []string{"db"}}}
+	for _, tt := range [][3]string{
+		{"db", "", "a2"}, {"db files", "", "a1"}, {"db", "a1", "a1"}, {"db", "a", "2 backups"}, {"files", "a2", "not found"}, {"cache", "", "no backup"},
+	} {
+		b, err := choose(backups, strings.Fields(tt[0]), tt[1])
+		expect(t, fmt.Sprint(tt[:2]), b.ID, err, tt[2])
+	}
+}
+
+func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
+	t.Parallel()
+	first := restore{
+		repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"},
+		node: &modelv1.Node{Id: id.New().Bytes()}, backup: backupspec.Backup{ID: strings.Repeat("a", 64)},
+	}
+	begun := first.planDownload()
+	first.jobs = append(first.jobs, jobWith(begun.job, first.downloadTemplate(begun)))
+	for name, tt := range map[string]struct {
+		change   func(*restore)
+		exists   bool
+		outdated int
+	}{
+		"the same":     {func(*restore) {}, true, 0},
+		"newer backup": {func(r *restore) { r.backup.ID = strings.Repeat("b", 64) }, false, 1},
+		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, false, 1},
+		"a drill":      {func(r *restore) { r.as = "drill" }, false, 0},
+	} {
+		r := first
+		tt.change(&r)
+		if d := r.planDownload(); d.exists != tt.exists || (d.sources["db"] == begun.sources["db"]) != tt.exists || len(d.outdated) != tt.outdated {
+			t.Errorf("%s: %+v, want exists %t and %d outdated", name, d, tt.exists, tt.outdated)
+		}
+	}
+}
