@@ -95,6 +95,7 @@ GOTESTSUM   := $(call pinned,gotestsum)/gotestsum
 NFPM        := $(call pinned,nfpm,tools/nfpm/main.go)/nfpm
 # An external CA for tests, with cfssljson beside it.
 CFSSL       := $(call pinned,cfssl)/cfssl
+RCLONE      := $(call pinned,rclone,tools/rclone/main.go)/rclone
 # Programs that use Docker's API, and the docker command.
 CLIENTS     := $(call pinned,dockerclients,tools/dockerclients/*/*.go)
 DOCKERODE   := $(call cached,dockerode,tools/dockerclients/dockerode/package-lock.json)
@@ -127,6 +128,9 @@ $(GOVULNCHECK):
 
 $(NFPM):
 	$(call build-tool,nfpm) -o $@ .
+
+$(RCLONE):
+	$(PRODUCT) $(call build-tool,rclone) -o $@ .
 
 $(CLIENTS)/%:
 	$(call build-tool,dockerclients/$*) $(UNOPTIMIZED) -o $@ .

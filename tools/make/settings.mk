@@ -36,7 +36,7 @@ TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh 
 	curl=curl iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
 
-.PHONY: as-root packages lab-packages
+.PHONY: as-root packages lab-packages backup-packages
 
 # A target that needs root says so before it builds for minutes.
 as-root:
@@ -44,6 +44,9 @@ as-root:
 
 packages: ## install the Debian packages that the tests need, if they are missing
 	@tools/packages.sh $(TEST_PACKAGES) $(BROWSER_PACKAGES)
+
+backup-packages:
+	@tools/packages.sh mkfs.xfs=xfsprogs restic=restic age-keygen=age
 
 lab-packages:
 	@tools/packages.sh $(LAB_PACKAGES)

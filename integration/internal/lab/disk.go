@@ -33,6 +33,15 @@ const (
 // is an ext4 file system in a sparse file and hides the old content of StateDir. Without
 // it, the host shares the machine's disk, on which faults cannot be limited to one host.
 func (h *Host) CreateDisk(bytes int64) error {
+	return h.createDisk(bytes, "mkfs.ext4", "-q", "-F", "-m", "0", "-e", "remount-ro")
+}
+
+// CreateXFSDisk is like CreateDisk, with a file system that has reflinks. Of the faults, it supports only FillDisk.
+func (h *Host) CreateXFSDisk(bytes int64) error {
+	return h.createDisk(bytes, "mkfs.xfs", "-q", "-m", "reflink=1")
+}
+
+func (h *Host) createDisk(bytes int64, mkfs string, args ...string) error {
 	if h.Up() || h.disk {
 		return fmt.Errorf("lab: disk of %s: the host must be off and have no disk of its own", h.Name())
 	}
@@ -42,7 +51,7 @@ func (h *Host) CreateDisk(bytes int64) error {
 		err = errors.Join(f.Truncate(bytes), f.Close())
 	}
 	if err == nil {
-		err = command("mkfs.ext4", "-q", "-F", "-m", "0", "-e", "remount-ro", image)
+		err = command(mkfs, append(args, image)...)
 	}
 	if err == nil {
 		err = mountDisk(h.Dir(), h.stateDir())

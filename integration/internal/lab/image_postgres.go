@@ -30,6 +30,7 @@ func postgres(ctx context.Context) (v1.Image, error) {
 	const programs, libraries = "usr/lib/postgresql/*/bin/", "usr/lib/postgresql/*/lib/"
 	database, err := packageLayer(ctx, "postgresql",
 		programs+"postgres", programs+"initdb", programs+"psql", programs+"pg_isready", programs+"pg_dump", programs+"pg_restore",
+		programs+"pg_ctl", programs+"pgbench", programs+"pg_basebackup", programs+"pg_amcheck", libraries+"amcheck.so",
 		libraries+"plpgsql.so", libraries+"dict_snowball.so", "usr/share/postgresql", "usr/share/zoneinfo/Etc/UTC")
 	if err != nil {
 		return nil, err

@@ -25,10 +25,11 @@ var programs = map[string]program{
 	"nginx":    {nginx, []string{"latest", "alpine", "1", "1.29"}},
 	"postgres": {postgres, []string{"latest", "17"}},
 	"redis":    {redis, []string{"latest", "7"}},
+	"sqlite":   {sqlite, []string{"latest"}},
 }
 
-// PushImages adds images of real programs to the registry of the lab: nginx, postgres or redis, with or without a tag.
-// The first call on a machine downloads Debian packages for nginx and postgres.
+// PushImages adds images of real programs to the registry of the lab: nginx, postgres, redis or sqlite, with or without a tag.
+// The first call on a machine downloads Debian packages for all but redis.
 func (l *Lab) PushImages(ctx context.Context, names ...string) error {
 	return (&Registry{l.registry}).PushImages(ctx, names...)
 }

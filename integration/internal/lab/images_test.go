@@ -12,7 +12,7 @@ func TestAnImageIsNamedWithOrWithoutItsTag(t *testing.T) {
 		"postgres":    postgres,
 		"postgres:17": postgres,
 		"postgres:9":  `[] no image "postgres:9": want the tag latest or 17`,
-		"mysql:8":     `[] no image "mysql:8": want one of nginx, postgres, redis`,
+		"mysql:8":     `[] no image "mysql:8": want one of nginx, postgres, redis, sqlite`,
 	} {
 		if _, refs, err := findProgram(image); fmt.Sprint(refs, err) != want {
 			t.Errorf("%s: %v %v, want %s", image, refs, err, want)

@@ -1,0 +1,53 @@
+//go:build lab
+
+package backups
+
+import (
+	"testing"
+
+	"github.com/skep-project/skep/internal/testenv"
+)
+
+// loseAllHosts replaces the hosts by one that has only the operator's files.
+func (s *swarm) loseAllHosts(name string) {
+	files := s.do("tar -cz s3.env backup.key key.txt swarm.backup | base64 -w0")
+	for _, h := range s.Hosts {
+		s.check(h.Kill())
+	}
+	h, err := s.Lab.Host(name)
+	s.check(err)
+	s.Hosts[name], s.manager = h, name
+	s.check(h.Boot(s.Ctx), h.StartDaemon(s.Ctx))
+	s.Until(name, "ctl info", "Swarm: inactive")
+	s.do("echo " + files + " | base64 -d | tar -xz")
+}
+
+func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {
+	testenv.Long(t)
+	testenv.Need(t, "restic", "age-keygen")
+	const psql, page = "ctl exec db.1 psql -U postgres -Atc ", "volume-backups"
+	const orders = psql + "'SELECT item FROM orders'"
+	s := newSwarm(t, nil, "dev02")
+	s.check(s.Lab.PushImages(s.Ctx, "postgres"))
+	s.do("ctl volume create --opt pin=true --node dev02 db")
+	s.typed("postgresql", "## Create the database")
+	s.do(psql + `"CREATE TABLE orders AS SELECT 'honey' item"`)
+	s.backUp(s.store.S3)
+	s.do("age-keygen -o key.txt; ctl swarm backup --recipient $(age-keygen -y key.txt) swarm.backup")
+
+	s.loseAllHosts("new01")
+	s.typed(page, "## All hosts are lost")
+	s.Until(s.manager, orders, "honey")
+	s.do(psql + `"UPDATE orders SET item = 'wax'"`)
+	s.typed(page, "## The pause is too long")
+	s.refused("ctl volume backup create --command 'tar -c /etc/passwd; echo no luck >&2; exit 3' db", "no luck")
+
+	s.loseAllHosts("new02")
+	s.typed(page, "## Restore without Skep", storeAt(s.store.S3))
+	s.do("stat -c '%u %a' restored/data/db; cat restored/data/db/backup_label", "999 700", "pg_basebackup")
+	s.do("ctl swarm init")
+	s.typed(page, "Without a backup of the swarm", storeAt(s.store.S3), "new01=new02")
+	s.typed("postgresql", "## Create the database")
+	s.do(orders, "wax")
+	s.refused("ctl volume backup create --login s3 --key-file backup.key --repository "+s.store.S3+" db </dev/null", "already has 2 backups")
+}
