@@ -106,6 +106,7 @@ var scenarios = []scenario{
 	{name: "outage", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(skep), rows: outageRows(skep),
 		others: []string{"outage-idle 1m", "outage-docker 3m"}},
 	{name: "outage-idle", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: inFirstRun(idleWorkers), rows: map[string]target{idleWorker: none}},
+	{name: "volume-backup", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: volumeBackups, rows: backupRows()},
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
 		others: []string{"idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
