@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/containerd/supervisor"
+	"github.com/skep-project/skep/agent/freezer"
 	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/ca"
@@ -220,6 +221,9 @@ func open(cfg Config) (*Node, error) {
 	}
 	if n.lock, err = durable.Lock(n.state, "lock"); err != nil {
 		return nil, errors.Join(fmt.Errorf("state directory %s: %w", cfg.StateDir, err), n.state.Close())
+	}
+	if err := freezer.ThawAll(cfg.RunDir); err != nil {
+		n.cfg.Log.Error("thawing the containers of an interrupted snapshot failed, will retry at the next start", slog.Any("err", err))
 	}
 	if err := n.openServices(); err != nil {
 		return nil, errors.Join(err, n.lock.Close(), n.state.Close())

@@ -16,6 +16,15 @@ type Health struct {
 	// StartedAt is the time at which the container was started.
 	StartedAt time.Time
 	State     HealthState
+	Pauses    Pauses
+}
+
+// Pauses are the times in which this agent has paused a container for the snapshot of a volume.
+type Pauses struct {
+	// Total is their sum.
+	Total time.Duration
+	// Last is the end of the newest one, or the present time while it lasts. It is zero if there was none.
+	Last time.Time
 }
 
 // A HealthState is the result of a container's checks. The runtime stores it, so that the next

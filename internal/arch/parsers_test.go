@@ -49,6 +49,7 @@ var unfuzzed = map[string]string{
 	"manager/control/lookup":             "reads the images of stored revisions, which package servicespec has validated",
 	"manager/control/swarmcheck":         "reads the root certificate of the swarm",
 	"manager/stats":                      "reads the images of stored revisions, which package servicespec has validated",
+	"agent/freezer":                      "reads a duration that the daemon has passed to its own process",
 	"agent/guard":                        "reads process ids from the kernel",
 	"manager/dispatch/netstate":          "reads addresses that package dispatch has validated, with net/netip",
 	"agent/network/nftables":             "reads the output of nft and iptables, which only root can change",
