@@ -21,8 +21,8 @@ const (
 	rangeSize = 100_000
 	// LowIDs is the number of ids, from 0, that each container has.
 	LowIDs = 65_536
-	// maxHighIDs limits the single higher ids of a container. A task that names more is rejected.
-	maxHighIDs = 32
+	// MaxHighIDs limits the single higher ids of a container. A task that names more is rejected.
+	MaxHighIDs = 32
 
 	// A pool lies between the usual users of a host and the user of the guards.
 	lowestID, highestID = 100_000, 2_147_399_999

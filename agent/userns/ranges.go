@@ -88,8 +88,8 @@ func (r *Ranges) Allocate(task id.ID, named []uint32) (idmap.Map, error) {
 		return m, nil
 	}
 	high := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(named))), func(x uint32) bool { return x < LowIDs })
-	if len(high) > maxHighIDs {
-		return nil, fmt.Errorf("%d users and groups above %d: at most %d: %w", len(high), LowIDs-1, maxHighIDs, errdefs.ErrInvalidArgument)
+	if len(high) > MaxHighIDs {
+		return nil, fmt.Errorf("%d users and groups above %d: at most %d: %w", len(high), LowIDs-1, MaxHighIDs, errdefs.ErrInvalidArgument)
 	}
 	m, err := r.reserve(task, high)
 	if err != nil {

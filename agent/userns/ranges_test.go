@@ -80,7 +80,7 @@ func TestAContainerGetsTheHighIDsThatItNames(t *testing.T) {
 	t.Parallel()
 	r := open(t, t.TempDir(), Pool{100_000, 199_999})
 	var many []uint32
-	for i := range uint32(maxHighIDs + 1) {
+	for i := range uint32(MaxHighIDs + 1) {
 		many = append(many, LowIDs+i)
 	}
 	if m, err := r.Allocate(id.New(), many); !errdefs.IsInvalidArgument(err) {
