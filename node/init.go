@@ -341,7 +341,7 @@ func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containe
 	return containerd.New(containerd.Config{
 		Address: n.containerdAddress(), Cluster: who.Cluster, Node: who.Node, BundleDirs: bundle.Parents(n.cfg.StateDir),
 		StateDir: filepath.Join(n.cfg.StateDir, agentDir), RunDir: n.cfg.RunDir, HostsDir: n.cfg.HostsDir,
-		CredentialHelpers: n.cfg.CredentialHelpers, CredentialHelperEnv: n.cfg.CredentialHelperEnv,
+		CredentialHelpers: n.cfg.CredentialHelpers, CredentialHelperEnv: n.cfg.CredentialHelperEnv, FreezerCgroup: n.privateCgroup(),
 		CgroupParent: n.cfg.CgroupParent, Network: network, Volumes: n.volumes, Output: output, Guards: guards, Identities: identities,
 		ImageCleanupAbove: n.cfg.ImageCleanupAbove, Devices: n.cfg.Devices, UsernsIDs: n.cfg.UsernsIDs, GenericResources: n.cfg.GenericResources, Log: n.cfg.Log,
 	})

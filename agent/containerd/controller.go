@@ -185,7 +185,11 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err := os.MkdirAll(c.taskDir(c.ContainerID()), 0o700); err != nil {
 		return c.createError(err)
 	}
-	ids, err := c.allocateIDs(ctx, tmpl, about.Config)
+	report, err := c.snapshotVolumes(ctx, tmpl)
+	if err != nil {
+		return err
+	}
+	ids, err := c.allocateIDs(ctx, tmpl, append(namedIDs(tmpl, about.Config), report.HighIDs...))
 	if err != nil {
 		return c.createError(err)
 	}
@@ -213,6 +217,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err != nil {
 		return taskstate.Reject(err)
 	}
+	spec = append(spec, withSnapshotReport(report))
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
 	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withUserNamespace(ids, volumes))
 	snapshotter, err := c.snapshotter(ctx)
@@ -368,6 +373,12 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 // startProcess labels the container as started and then starts its process. If the agent dies
 // between the two steps, the next agent finds a created process and starts it.
 func (c *controller) startProcess(ctx context.Context, found client.Container, task client.Task) error {
+	written, _ := writtenVolumes(c.spec)
+	leave, err := c.gate.Enter(ctx, volumeKeys(written...)...)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	if c.spec.HasTeam() {
 		if err := c.limitTeams(); err != nil {
 			return errors.Join(err, c.deleteProcess(ctx, found, client.WithProcessKill)) // its shim and its secrets take memory

@@ -40,6 +40,9 @@ func (r *Runtime) recordExitLocked(ctx context.Context, c client.Container, end 
 				return exec.Exit{}, r.wrapError("store the exit of container "+c.ID(), err)
 			}
 			r.cfg.Log.WarnContext(ctx, "storing a container's exit failed, keeping its process", slog.String("container", c.ID()), slog.Any("err", err))
+			if task, err := id.Parse(c.ID()); err == nil {
+				r.releaseSnapshots(ctx, task) // they may be what fills the disk
+			}
 			return end, nil
 		}
 	}
@@ -64,6 +67,7 @@ func (r *Runtime) releaseEnded(ctx context.Context, container string) {
 	if err := r.detachIdentity(task); err != nil {
 		r.cfg.Log.WarnContext(ctx, "deleting the certificate of an ended container failed, will retry when the container is removed", slog.Any("err", err))
 	}
+	r.releaseSnapshots(ctx, task)
 	if r.cfg.Volumes == nil {
 		return
 	}

@@ -93,7 +93,7 @@ func (c *controller) Health(ctx context.Context) (exec.Health, error) {
 	if err != nil {
 		return exec.Health{}, c.wrapError("container "+c.ContainerID(), err)
 	}
-	h := exec.Health{State: healthOf(record.Labels)}
+	h := exec.Health{State: healthOf(record.Labels), Pauses: c.gate.Pauses(c.ContainerID())}
 	h.StartedAt, _ = time.Parse(time.RFC3339Nano, record.Labels[labelStarted])
 	if stored := record.Extensions[healthExtension]; stored != nil {
 		h.Check = &modelv1.HealthCheck{}

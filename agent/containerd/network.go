@@ -89,6 +89,8 @@ func (c *controller) removeTaskFiles(ctx context.Context) error {
 	if err := os.RemoveAll(c.pipesDir(c.ContainerID())); err != nil {
 		return err
 	}
+	c.gate.Forget(c.ContainerID())
+	c.releaseSnapshots(ctx, c.spec.Task)
 	if c.cfg.Volumes != nil {
 		if err := c.cfg.Volumes.Detach(ctx, c.spec.Task); err != nil {
 			return fmt.Errorf("detach the volumes of container %s: %w", c.ContainerID(), err)

@@ -34,6 +34,11 @@ const (
 
 // Exec starts a process in the container.
 func (c *controller) Exec(ctx context.Context, s exec.ProcessSpec) (exec.Process, error) {
+	leave, err := c.gate.Enter(ctx, c.ContainerID()) // runc refuses a frozen container
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	ctx = c.withNamespace(ctx)
 	found, _, err := c.load(ctx)
 	if err != nil {

@@ -36,7 +36,9 @@ import (
 
 	"github.com/skep-project/skep/agent/containerd/devices"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/freezer"
 	"github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/agent/snapshot"
 	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/internal/hostsfile"
 	"github.com/skep-project/skep/internal/id"
@@ -72,6 +74,8 @@ type Config struct {
 	// CgroupParent is the parent cgroup of all containers, an absolute path below the
 	// root of each hierarchy. Empty means "/skep".
 	CgroupParent string
+	// FreezerCgroup is the cgroup of the process that pauses containers, with cgroup v2. Empty means the daemon's.
+	FreezerCgroup string
 	// Snapshotter is the snapshotter to use. Empty means overlayfs where it works, else
 	// native.
 	Snapshotter string
@@ -155,7 +159,7 @@ type Runtime struct {
 	hasUserns  atomic.Bool // see usernsFault
 	client     *client.Client
 	conn       *grpc.ClientConn // used by client
-	locks      keylock.Locks    // by container; "image REFERENCE" for the services of an image
+	locks      keylock.Locks    // by container; "image REFERENCE" for the services of an image; "snapshots TEAM"
 	pulls      pullGroup
 	downloads  downloads
 	helpers    chan struct{} // has an element for each running credential helper
@@ -170,6 +174,11 @@ type Runtime struct {
 	discardLog *log.Entry
 	warnedOld  sync.Once       // about a containerd that ignores syncLayers
 	former     []formerProcess // found before this runtime starts any
+
+	// These are for the snapshots of volumes.
+	gate     freezer.Gate // by container, and by volumeKeys
+	claims   snapshot.Claims
+	released chan struct{} // capacity 1: a snapshot has lost its claim
 
 	cleanupInterval, startTimeout time.Duration // the constants, except in tests
 
@@ -208,6 +217,7 @@ func New(cfg Config) (*Runtime, error) {
 	}
 	r := &Runtime{cfg: cfg, host: thisHost(), ranges: ranges, client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
 		devices: offers, discardLog: newDiscardLog(), cleanupInterval: cleanupInterval, startTimeout: startTimeout}
+	r.claims, r.released = snapshot.Claims(filepath.Join(cfg.RunDir, "volume-snapshots")), make(chan struct{}, 1)
 	r.former = r.formerProcesses()
 	return r, nil
 }
@@ -218,11 +228,14 @@ func (r *Runtime) Close() error {
 	r.pulls.close()
 	err := r.client.Close() // also ends the waits for detached processes
 	r.detached.Wait()
+	if len(r.released) > 0 { // a node that leaves its swarm removes its containers without Run
+		err = errors.Join(err, r.sweepSnapshots())
+	}
 	return err
 }
 
 // Run ends the programs that users ran through a former daemon, and frees the files of its loads. It enforces the size limit of the
-// tasks' logs, the limits of all teams and the usage limit of the image disk until ctx ends.
+// tasks' logs, the limits of all teams and the usage limit of the image disk, and deletes the snapshots of ended tasks, until ctx ends.
 func (r *Runtime) Run(ctx context.Context) error {
 	var cleanup sync.WaitGroup
 	defer cleanup.Wait()
@@ -230,6 +243,8 @@ func (r *Runtime) Run(ctx context.Context) error {
 	cleanup.Go(func() { r.keepRemovingFormerLoads(ctx) })
 	cleanup.Go(func() { r.cleanUpImages(ctx) })
 	cleanup.Go(func() { r.refreshProfile(ctx) })
+	cleanup.Go(func() { r.keepSweepingSnapshots(ctx) })
+	cleanup.Go(func() { r.watchSnapshotDisks(ctx) })
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
 	for {

@@ -18,6 +18,11 @@ import (
 // Shutdown waits until the container gets no new connections, sends the stop signal, waits for the
 // grace period and then kills the container.
 func (c *controller) Shutdown(ctx context.Context) error {
+	leave, err := c.gate.Enter(ctx, c.ContainerID()) // a pause would use up the grace period
+	if err != nil {
+		return err
+	}
+	defer leave()
 	ctx = c.withNamespace(ctx)
 	found, labels, err := c.preventStart(ctx)
 	if err != nil {

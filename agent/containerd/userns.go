@@ -40,8 +40,8 @@ func (r *Runtime) procDir(container string) string {
 	return filepath.Join(r.subpathsDir(container), "proc")
 }
 
-// allocateIDs returns the ids of a new container; nil if it has the users of the host.
-func (c *controller) allocateIDs(ctx context.Context, tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (idmap.Map, error) {
+// allocateIDs returns the ids of a new container, which include named; nil if it has the users of the host.
+func (c *controller) allocateIDs(ctx context.Context, tmpl *modelv1.TaskTemplate, named []uint32) (idmap.Map, error) {
 	if !containerspec.HasPrivateUsers(tmpl) {
 		return nil, nil
 	}
@@ -53,7 +53,7 @@ func (c *controller) allocateIDs(ctx context.Context, tmpl *modelv1.TaskTemplate
 	} else if fault != "" { // the managers place no such task here, unless the fault is new
 		return nil, errors.New("this node cannot run containers with private users: " + fault)
 	}
-	return c.ranges.Allocate(c.spec.Task, namedIDs(tmpl, img))
+	return c.ranges.Allocate(c.spec.Task, named)
 }
 
 // namedIDs returns the users and groups that the settings of a container name by number.
@@ -155,12 +155,16 @@ func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
 		return nil
 	}
 	source, namespace := m.Source, c.usernsPath(c.ContainerID())
-	if i := slices.IndexFunc(volumes, func(v attachedVolume) bool { return v.source == m.Source }); i >= 0 {
+	i := slices.IndexFunc(volumes, func(v attachedVolume) bool { return v.source == m.Source })
+	if i >= 0 {
 		source = volumes[i].dir // a subpath is not mounted yet
 	}
 	recursive := slices.Contains(m.Options, "rbind")
 	option, err := "ridmap", userns.CheckMapping(source, namespace, recursive)
 	if errors.Is(err, userns.ErrNoMapping) {
+		if i >= 0 && volumes[i].isSnapshot {
+			return errors.New("its file system cannot map owners, so the snapshot would lose them; " + useHostUsers)
+		}
 		if !slices.Contains(m.Options, "rro") && (recursive || !slices.Contains(m.Options, "ro")) { // "ro" leaves the mounts below writable
 			return errors.New("its file system, or one below it, cannot map owners; mount it read-only, or " + useHostUsers)
 		}

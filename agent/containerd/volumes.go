@@ -32,6 +32,8 @@ type attachedVolume struct {
 	exec.Volume
 	// noCopy is true if the volume gets no content from the image.
 	noCopy bool
+	// isSnapshot is true if the mount has a snapshot, with any method.
+	isSnapshot bool
 	// subpath is the part of the volume that the container sees, which is mounted at source
 	// while the container starts. It is empty for the whole volume.
 	dir, subpath, source string
@@ -45,38 +47,46 @@ func (c *controller) attachVolumes(ctx context.Context, tmpl *modelv1.TaskTempla
 		if !isVolume(m) {
 			continue
 		}
-		if c.cfg.Volumes == nil {
-			return nil, errNoVolumes
+		v, err := c.attachVolume(ctx, m, started)
+		if err == nil && isCopied(m) {
+			v.dir, err = c.copyDir(i, v.Volume)
 		}
-		volume, err := exec.VolumeOf(m, c.spec.Pins)
 		if err != nil {
 			return nil, err
 		}
-		if volumespec.IsNamedVolume(m) { // another container of the slot can use its file system on another host
-			if err := c.startGuard(ctx); err != nil {
-				return nil, err
-			}
-		}
-		v := attachedVolume{Volume: volume, subpath: m.GetVolumeSubpath()}
-		v.noCopy, v.MustExist = m.GetVolumeNocopy() || v.subpath != "", started
-		if c.spec.Team != nil {
-			v.Team = c.spec.Team()
-		}
-		dir, err := c.cfg.Volumes.Attach(ctx, c.spec.Task, v.Volume)
-		if err != nil {
-			return nil, err
-		}
-		v.dir, v.source = dir, dir
+		v.source = v.dir
 		if v.subpath != "" {
 			v.source = filepath.Join(c.subpathsDir(c.ContainerID()), strconv.Itoa(i))
 			if err := v.prepareSubpath(); err != nil {
 				return nil, err
 			}
 		}
-		m.Source = v.source
+		m.Source, m.ReadOnly = v.source, m.GetReadOnly() || v.isSnapshot
 		out = append(out, v)
 	}
 	return out, nil
+}
+
+// attachVolume attaches the volume of one mount.
+func (c *controller) attachVolume(ctx context.Context, m *modelv1.Mount, mustExist bool) (v attachedVolume, err error) {
+	if c.cfg.Volumes == nil {
+		return v, errNoVolumes
+	}
+	if v.Volume, err = exec.VolumeOf(m, c.spec.Pins); err != nil {
+		return v, err
+	}
+	if volumespec.IsNamedVolume(m) { // another container of the slot can use its file system on another host
+		if err := c.startGuard(ctx); err != nil {
+			return v, err
+		}
+	}
+	v.subpath, v.isSnapshot, v.MustExist = m.GetVolumeSubpath(), volumespec.IsSnapshot(m), mustExist
+	v.noCopy = m.GetVolumeNocopy() || v.subpath != "" || v.isSnapshot
+	if c.spec.Team != nil {
+		v.Team = c.spec.Team()
+	}
+	v.dir, err = c.cfg.Volumes.Attach(ctx, c.spec.Task, v.Volume)
+	return v, err
 }
 
 // fillVolumes copies the content of the image into the volumes that are empty. It must follow the
@@ -117,6 +127,11 @@ func (c *controller) fillVolume(ctx context.Context, v exec.Volume, root string)
 	if info, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 		return nil
 	}
+	leave, err := c.gate.Enter(ctx, volumeKeys(v.Name)...)
+	if err != nil {
+		return err
+	}
+	defer leave()
 	return c.cfg.Volumes.Fill(ctx, c.spec.Task, v, source)
 }
 

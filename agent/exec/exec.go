@@ -57,7 +57,8 @@ type Runtime interface {
 // the other methods may run concurrently.
 type Controller interface {
 	// Prepare fetches the image and creates the container without starting it. It returns
-	// nil at once if the container exists.
+	// nil at once if the container exists. It takes the snapshots of the task's volumes: while that pauses other
+	// containers, they count as running, and their Start, Exec and Shutdown wait.
 	Prepare(ctx context.Context) error
 	// PrepareHeld is Prepare for a held task, whose predecessor still runs. If the task has named volumes (see
 	// [volumespec.HasNamedVolumes]), it attaches none and creates no container: it fetches the image, checks the rest of the

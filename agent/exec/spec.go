@@ -50,6 +50,18 @@ type Spec struct {
 	// manager has sent the data. Only the start of a container may call it, and the data must
 	// not reach a disk. It is nil if the template is unknown.
 	ReadFile func(ctx context.Context, file id.ID) (sealed.Secret, error)
+	// Assigned returns the spec of any task that is assigned to this node. It may be nil.
+	Assigned func(task id.ID) (Spec, bool)
+}
+
+// Other returns the spec of another task of this node. It has no template if the assignment is unknown.
+func (s Spec) Other(task id.ID) Spec {
+	if s.Assigned != nil {
+		if other, ok := s.Assigned(task); ok {
+			return other
+		}
+	}
+	return Spec{Cluster: s.Cluster, Node: s.Node, Task: task}
 }
 
 // Placeholders returns the values of the task that placeholders can use.
@@ -62,6 +74,14 @@ func (s Spec) Placeholders() placeholder.Task {
 
 // HasTeam reports whether the task belongs to a team now.
 func (s Spec) HasTeam() bool { return s.Team != nil && s.Team() != nil }
+
+// TeamName returns the name of the task's team, or "".
+func (s Spec) TeamName() string {
+	if s.Team == nil {
+		return ""
+	}
+	return s.Team().GetName()
+}
 
 // Name returns the task's name in logs and lists.
 func (s Spec) Name() string { return s.Placeholders().Name() }

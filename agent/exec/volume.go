@@ -27,6 +27,12 @@ type Volumes interface {
 	// Detach ends the use of all volumes by a task whose container does not exist any more. It
 	// deletes the task's anonymous volumes.
 	Detach(ctx context.Context, task id.ID) error
+	// Names returns the names of all volumes.
+	Names() ([]string, error)
+	// Users returns the tasks that have attached a volume. Their containers may have ended.
+	Users(name string) ([]id.ID, error)
+	// SnapshotsDir returns the directory for the snapshots of a volume, which need not exist. It is deleted with the volume.
+	SnapshotsDir(name string) string
 }
 
 // A Volume is a volume as a mount of a task describes it.
@@ -59,9 +65,13 @@ type Pin struct {
 // volumes, by name, also those whose mounts do not have the option pin.
 func VolumeOf(m *modelv1.Mount, pins map[string]Pin) (Volume, error) {
 	v := Volume{Name: m.GetSource(), Target: m.GetTarget(), Labels: m.GetVolumeLabels(), Options: volumespec.DriverOptions(m), CheckOptions: m.GetCheckOptions()}
+	if volumespec.IsSnapshot(m) {
+		v.Options, v.CheckOptions = nil, false
+	}
 	if pin, ok := pins[v.Name]; ok {
+		pin.Used = pin.Used || volumespec.IsSnapshot(m) // a snapshot neither creates a volume nor pins other data
 		v.Pin = &pin
-	} else if volumespec.IsPinned(m) {
+	} else if volumespec.IsPinned(m) || volumespec.IsSnapshot(m) {
 		return v, taskstate.Reject(fmt.Errorf("volume %s is not pinned to this node any more", v.Name))
 	}
 	return v, nil

@@ -24,12 +24,21 @@ const (
 // A result is the outcome of one check.
 type result struct {
 	success bool
-	reason  string // of the failure
+	reason  string      // of the failure
+	pauses  exec.Pauses // of the container, after a failure
 }
 
 // check runs the check's command once. It returns an error if that says nothing about the
 // container, because the runtime does not answer or the container has ended.
 func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
+	r, err := runCommand(ctx, c, h)
+	if err == nil && !r.success {
+		r.pauses, err = pausesOf(ctx, c)
+	}
+	return r, err
+}
+
+func runCommand(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
 	limit := time.Duration(h.GetTimeout())
 	limited, stop := context.WithTimeout(ctx, limit)
 	defer stop()
@@ -43,7 +52,7 @@ func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (resu
 	case err == nil:
 		return failure(words(output)), nil
 	case errors.Is(err, context.DeadlineExceeded):
-		return failure(fmt.Sprintf("the check took longer than %v: %s", limit, words(output))), answers(ctx, c)
+		return failure(fmt.Sprintf("the check took longer than %v: %s", limit, words(output))), nil
 	case exec.Unavailable(err) || errors.Is(err, exec.ErrGone):
 		return result{}, err
 	default:
@@ -59,13 +68,13 @@ func execute(ctx context.Context, c exec.Controller, s exec.ProcessSpec) (exec.E
 	return p.Wait()
 }
 
-// answers returns an error if the runtime does not answer. A check can then take too long although
-// its container is healthy.
-func answers(ctx context.Context, c exec.Controller) error {
+// pausesOf returns the pauses of a container, or an error if the runtime does not answer.
+// A check can then take too long although its container is healthy.
+func pausesOf(ctx context.Context, c exec.Controller) (exec.Pauses, error) {
 	ctx, stop := context.WithTimeout(ctx, answerTimeout)
 	defer stop()
-	_, err := c.Health(ctx)
-	return err
+	h, err := c.Health(ctx)
+	return h.Pauses, err
 }
 
 // words returns the output on one line.

@@ -8,7 +8,7 @@
 // its start period at the start interval until it is healthy. These additional checks can only
 // succeed: their failures do not count.
 //
-// Invariant: if the runtime does not answer, the container keeps its state.
+// Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
 package health
 
 import (
@@ -91,6 +91,8 @@ type monitor struct {
 	// countsFrom is the time from which the next failure counts, until the container is healthy.
 	countsFrom time.Time
 	state      exec.HealthState
+	// paused is the time by which pauses have postponed countsFrom.
+	paused time.Duration
 }
 
 func newMonitor(h exec.Health) *monitor {
@@ -131,6 +133,9 @@ func (m *monitor) checkOnce(ctx context.Context, c exec.Controller) error {
 	if err != nil || ctx.Err() != nil {
 		return ignoreGone(err)
 	}
+	if !r.success && m.excuse(r.pauses, began) {
+		return nil
+	}
 	if m.record(r, began); m.state == before {
 		return nil
 	}
@@ -138,6 +143,13 @@ func (m *monitor) checkOnce(ctx context.Context, c exec.Controller) error {
 		m.state = before // the check can have failed because the container has ended
 	}
 	return ignoreGone(err)
+}
+
+// excuse reports whether the container was paused during a check that began at the given time. It also extends the start
+// period by the pauses.
+func (m *monitor) excuse(p exec.Pauses, began time.Time) bool {
+	m.countsFrom, m.paused = m.countsFrom.Add(p.Total-m.paused), p.Total
+	return !p.Last.Before(began)
 }
 
 // ignoreGone returns nil if err means that the container has ended. The caller of this package waits

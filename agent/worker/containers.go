@@ -46,7 +46,7 @@ func (w *Worker) Containers() []Container {
 // container describes the container of a task, without addresses. The caller holds w.mu.
 func (w *Worker) container(t id.ID, a *assigned) Container {
 	spec := w.spec(t, a)
-	spec.RegistryAuth, spec.ReadFile = nil, nil
+	spec.RegistryAuth, spec.ReadFile, spec.Assigned = nil, nil, nil
 	return Container{Spec: spec, Status: a.status, CreatedAt: a.createdAt}
 }
 

@@ -19,6 +19,9 @@ func TestAnAdoptedTaskContinuesAndKeepsItsTeamOverARestart(t *testing.T) {
 		if got := spec.Team().GetName(); got != "shop" {
 			t.Errorf("the runtime gets the team %q, want shop", got)
 		}
+		if known, unknown := spec.Other(task), spec.Other(id.New()); known.TeamName() != "shop" || unknown.Template != nil {
+			t.Errorf("a snapshot sees the tasks %+v and %+v, want one of team shop and one without a template", known, unknown)
+		}
 		f.halt()
 		f.start()
 		waitForSweep()

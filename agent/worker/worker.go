@@ -360,7 +360,18 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
 		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
+		Assigned:     w.assignedSpec,
 	}
+}
+
+// assignedSpec returns the specification of a task, or false if it is not assigned.
+func (w *Worker) assignedSpec(t id.ID) (exec.Spec, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if a := w.tasks[t]; a != nil {
+		return w.spec(t, a), true
+	}
+	return exec.Spec{}, false
 }
 
 // newestAssignment returns the assignment of a task, which can change while its runner works. first applies if the task is
