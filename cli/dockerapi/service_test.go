@@ -380,3 +380,18 @@ func TestARunningTaskHasItsHostPorts(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpdateOfAMountKeepsItsSnapshot(t *testing.T) {
+	t.Parallel()
+	v := &controlv1.ServiceView{Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine", Mounts: []*modelv1.Mount{{
+		Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data", ReadOnly: true, VolumeSnapshot: &modelv1.VolumeSnapshot{MaxPause: 7},
+	}}}}, Service: &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: "saver"}}}
+	for source, target := range map[string]string{"db": "/other", "other": "/data"} {
+		in := storedSpec(v, v.GetTemplate(), false)
+		m := &in.TaskTemplate.ContainerSpec.Mounts[0]
+		m.Source, m.Target = source, target
+		if got := updateWith(t, v, in).GetTemplate().GetContainer().GetMounts()[0]; got.GetVolumeSnapshot().GetMaxPause() != 7 {
+			t.Errorf("got the mount %v, want it with its snapshot", got)
+		}
+	}
+}

@@ -29,7 +29,9 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
 	servicespec.KeepMaxDelay(req.GetSpec(), v.GetService().GetSpec())
-	servicespec.KeepSnapshots(req.GetTemplate(), v.GetTemplate())
+	if !proto.Equal(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer()) {
+		servicespec.KeepSnapshots(req.GetTemplate(), v.GetTemplate())
+	}
 	clusterspec.SetPlatforms(req.GetTemplate(), platformsAfter(v.GetTemplate(), shown.template, want.template))
 	req.NetworksRm, req.NetworksAdd = networkChanges(v, want.networks)
 	servicespec.DropRedundantNoNewPrivileges(req.GetTemplate(), v.GetTemplate(), func(t *modelv1.TaskTemplate) bool {
