@@ -170,6 +170,22 @@ func TestAServiceShowsTheCertificatesOfItsTasksThoseWithAFaultFirst(t *testing.T
 	})
 }
 
+func TestAServiceShowsTheBackupOfItsPinnedVolume(t *testing.T) {
+	serve(t, func() *uitest.Swarm {
+		s := uitest.Healthy()
+		s.AddService("db", "17", 1).Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "rows"}}
+		s.Tasks[len(s.Tasks)-1].Task.Volumes = [][]byte{uitest.ID("rows")}
+		s.Volumes = []*controlv1.VolumeView{{
+			Volume: &modelv1.NodeVolume{Name: "rows"}, Pinned: true, Services: []string{"db"}, Backup: &controlv1.VolumeBackup{Age: new(int64(3 * time.Hour))},
+		}}
+		return s
+	}, func(s *site) {
+		if page := s.get("/services/db"); !regexp.MustCompile(`Backup.*3 hours ago.*of rows`).MatchString(page) {
+			t.Errorf("the page lacks the backup:\n%s", page)
+		}
+	})
+}
+
 func TestCommandsContainNoNameThatANodeHasChosen(t *testing.T) {
 	for _, name := range []string{"a; reboot", "--force", "w01", "shop_web", "self"} {
 		serve(t, func() *uitest.Swarm {
