@@ -28,7 +28,7 @@ func TestOnlyAReachableVulnerabilityWithoutAnExceptionFails(t *testing.T) {
 	f := newScanFixture(t, prints(withDatabase), prints(withDatabase+imported+called+called))
 	f.expect(0, "excused ctl: a.test/lib GO-2026-0001")
 	f.write(exceptionsFile, "")
-	f.expect(4, "FAIL runc: a.test/lib GO-2026-0001 is reachable (fixed in v1.3.0)")
+	f.expect(5, "FAIL runc: a.test/lib GO-2026-0001 is reachable (fixed in v1.3.0)")
 	f.fakeGovulncheck(prints(withDatabase), prints(withDatabase+imported))
 	f.expect(0, "ok ctl: no reachable vulnerability in the database of 2026-08-21")
 }
