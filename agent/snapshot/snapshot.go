@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// maxFiles limits the names in all volumes of a Copier, because each takes about 250 bytes of memory. With more, the copy fails.
+	// maxFiles limits the names in all volumes of a Copier, because each takes 150 to 400 bytes of memory. With more, the copy fails.
 	maxFiles = 1_000_000
 	// maxPasses limits the passes of Approach. Finish copies the rest.
 	maxPasses = 5
