@@ -54,7 +54,7 @@ func runCreate(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	if err != nil {
 		return err
 	}
-	if err := r.prepare(ctx, c); err != nil {
+	if err := r.prepare(ctx, c, p); err != nil {
 		return err
 	}
 	if err := r.schedule(ctx, p, c.Args().Slice()); err != nil {
@@ -75,12 +75,12 @@ func runCreate(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // prepare creates the repository, from the node of the volumes. A new job asks before it adds to existing backups: in a
 // new swarm, an empty database would become the latest backup.
-func (r *repository) prepare(ctx context.Context, c *cli.Context) error {
+func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) error {
 	node, err := commonNode(ctx, r.api, c.Args().Slice())
 	if err != nil {
 		return err
 	}
-	backups, err := r.list(ctx, backupspec.Init, node)
+	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.Init, KeepDays: p.keepDays}, node)
 	if err != nil || len(backups) == 0 || backupspec.TaskOf(r.scheduledJob().GetTemplate()).Repository == r.location {
 		return err
 	}

@@ -115,9 +115,9 @@ func (r *repository) removeJob(ctx context.Context, name string) {
 }
 
 // list returns the backups, oldest first. It runs a job for that, with [backupspec.List] or [backupspec.Init].
-func (r *repository) list(ctx context.Context, action backupspec.Action, node []byte) ([]backupspec.Backup, error) {
-	name := fmt.Sprintf("%s-%s-%s", r.name, action, id.New().Short())
-	_, err := r.createJob(ctx, jobSpec(name), r.template(backupspec.Task{Action: action}, node, nil))
+func (r *repository) list(ctx context.Context, task backupspec.Task, node []byte) ([]backupspec.Backup, error) {
+	name := fmt.Sprintf("%s-%s-%s", r.name, task.Action, id.New().Short())
+	_, err := r.createJob(ctx, jobSpec(name), r.template(task, node, nil))
 	if err == nil || conn.OutcomeUnknown(err) {
 		defer r.removeJob(ctx, name)
 	}

@@ -38,7 +38,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			defer r.close(ctx)
-			backups, err := r.list(ctx, backupspec.List, nil)
+			backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, nil)
 			if err != nil {
 				return err
 			}

@@ -80,7 +80,7 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.findNode(ctx, c.String("to")); err != nil {
 		return err
 	}
-	backups, err := r.list(ctx, backupspec.List, r.node.GetId())
+	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
 	if err != nil {
 		return err
 	}
