@@ -19,7 +19,7 @@ import (
 )
 
 // downloadInfix and a random id follow the names of the repository and the volumes in those of a download.
-const downloadInfix = "-restore-"
+const downloadInfix = "_restore-"
 
 // A download is the job that fills new volumes from a backup. It is all that an unfinished restore leaves in the swarm.
 type download struct {

@@ -53,7 +53,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
-	s.do("ctl volume restore -f --backup " + first + " db & until ctl service ls | grep db-restore; do sleep 0.05; done; kill -KILL $!")
+	s.do("ctl volume restore -f --backup " + first + " db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
 	s.do("cat /var/lib/skep/volumes/db/_data/note", "third")
 	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") {
 		t.Errorf("the repeated command printed %q, want it to continue", out)
