@@ -45,6 +45,7 @@ while read -r file; do
 	packaging/*) tests+=(./integration/lab/deb) ;;& # also a package like any other
 	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
 	tools/offline.sh) tests+=(./integration/browser) ;;
+	tools/rclone/*) tests+=(./integration/lab/backups) ;;
 	tools/cfssl/*) tests+=(./integration/cli) ;;
 	Makefile | tools/make/* | tools/changed.sh | tools/machine-packages.sh | tools/progress.sh) tests+=(./integration/cmd/testtable) ;;
 	tools/*) ;; # modules of their own

@@ -59,6 +59,7 @@ var unfuzzed = map[string]string{
 	"ca/issue/cfssltest":                 "used only by tests",
 	"examples/client":                    "passes the arguments and the context file of its user to the standard library",
 	"cli/issuer":                         "passes an admin's file to encoding/pem, and displays keys that the managers have checked",
+	"cli/volume/backup":                  "reads the result of a job with encoding/json",
 	"cli/login":                          "reads one string with encoding/json, and passes tokens to package claims",
 	"manager/login/logintest":            "used only by tests",
 	"cli/lab/keeper":                     "reads the messages between ctl and its own keeper, which only root can send",
