@@ -51,6 +51,7 @@ func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
 	for line, want := range map[string]string{
 		"":                               "@hourly 1h0m0s 0 METHOD_NONE []",
 		"--keep 7d --schedule @daily":    "@daily 24h0m0s 7 METHOD_NONE []",
+		"--schedule @yearly":             "@yearly 168h0m0s 0 METHOD_NONE []",
 		"--max-pause 9s":                 "@hourly 1h0m0s 0 METHOD_FREEZE []",
 		"--command dump":                 "@hourly 1h0m0s 0 METHOD_COMMAND [/bin/sh -c dump]",
 		"--command dump other":           "one volume",

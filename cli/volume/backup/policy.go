@@ -15,6 +15,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// The deadline of a run is the interval of its schedule, within these limits. A run that hangs must not prevent the next ones.
+const (
+	minDeadline = time.Hour
+	maxDeadline = 7 * 24 * time.Hour
+)
+
 // A policy states when and how a job saves its volumes. A repeated command changes only what its flags name, so that a
 // default never deletes backups.
 type policy struct {
@@ -34,7 +40,7 @@ func policyFlags() []cli.Flag {
 }
 
 func defaultPolicy() policy {
-	return policy{&modelv1.Schedule{Cron: "@hourly", Deadline: int64(time.Hour)}, 30, &modelv1.VolumeSnapshot{Method: volumespec.SnapshotFreeze}}
+	return policy{&modelv1.Schedule{Cron: "@hourly", Deadline: int64(minDeadline)}, 30, &modelv1.VolumeSnapshot{Method: volumespec.SnapshotFreeze}}
 }
 
 // policyOf returns the policy of a job, or the default for nil.
@@ -64,7 +70,7 @@ func (p policy) withFlags(c *cli.Context, now time.Time) (_ policy, err error) {
 			return p, iostreams.UsageError("--schedule: %v", err)
 		}
 		next := times.Next(now)
-		p.schedule.Deadline = int64(max(times.Next(next).Sub(next), time.Hour)) // a run that hangs must not prevent the next ones
+		p.schedule.Deadline = int64(min(max(times.Next(next).Sub(next), minDeadline), maxDeadline))
 	}
 	if c.IsSet("snapshot") || c.IsSet("command") || c.IsSet("max-pause") {
 		p.snapshot, err = snapshotOf(c)
