@@ -20,6 +20,8 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 )
 
+const day = 24 * time.Hour
+
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 5, time.UTC)
 
 // A fixture is a container with the real restic and the volume db, and a REST server with a repository.

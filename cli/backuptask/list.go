@@ -1,6 +1,7 @@
 package backuptask
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -18,6 +19,8 @@ const host = "skep"
 
 // The tags of a snapshot have the form NAME=VALUE.
 const (
+	// tagNumber has the position in the order of all backups. Their times cannot give it, because a clock can be wrong.
+	tagNumber = "number"
 	// tagHighID has one of the HighIDs.
 	tagHighID = "high-id"
 	// tagSpace has VOLUME:BYTES, the disk space of the files in a volume.
@@ -41,6 +44,7 @@ type snapshot struct {
 // A backup is a complete snapshot with the content of its tags.
 type backup struct {
 	backupspec.Backup
+	number  uint32
 	space   map[string]int64
 	checked check
 }
@@ -51,6 +55,14 @@ type listing struct {
 	backups []backup
 	// damage is the error for the snapshots that restic cannot read. The others are still usable.
 	damage error
+}
+
+// latest returns the backup that was made last, or the zero value.
+func (l listing) latest() backup {
+	if len(l.backups) == 0 {
+		return backup{}
+	}
+	return l.backups[len(l.backups)-1]
 }
 
 // With these errors, "restic snapshots" still has the exit code 0.
@@ -91,7 +103,7 @@ func backupsOf(all []snapshot, dataDir string) (backups []backup) {
 			backups = append(backups, b)
 		}
 	}
-	slices.SortStableFunc(backups, func(a, b backup) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(backups, func(a, b backup) int { return cmp.Or(cmp.Compare(a.number, b.number), a.Time.Compare(b.Time)) })
 	return backups
 }
 
@@ -105,8 +117,12 @@ func (s snapshot) backup(dataDir string) backup {
 	}
 	for _, tag := range s.Tags {
 		name, value, _ := strings.Cut(tag, "=")
-		if id, err := strconv.ParseUint(value, 10, 32); err == nil && name == tagHighID {
-			b.HighIDs = append(b.HighIDs, uint32(id))
+		switch number, err := strconv.ParseUint(value, 10, 32); {
+		case err != nil:
+		case name == tagHighID:
+			b.HighIDs = append(b.HighIDs, uint32(number))
+		case name == tagNumber:
+			b.number = uint32(number)
 		}
 		key, digits, _ := strings.Cut(value, ":")
 		switch number, err := strconv.ParseUint(digits, 10, 56); { // sums must not overflow
@@ -121,7 +137,8 @@ func (s snapshot) backup(dataDir string) backup {
 }
 
 // tags returns what [snapshot.backup] reads.
-func (b backup) tags() (tags []string) {
+func (b backup) tags() []string {
+	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number)}
 	for _, id := range b.HighIDs {
 		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, id))
 	}

@@ -5,15 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 )
 
 const (
-	day = 24 * time.Hour
 	// checkParts is the number of checks that together read all data.
 	checkParts = 30
-	// recentDays is the time for which all backups stay.
+	// recentDays is the number of days before the latest one whose backups all stay.
 	recentDays = 2
 	// maxForgotten limits the backups that one run deletes, for the length of the command line. The next run continues.
 	maxForgotten = 1000
@@ -43,20 +43,31 @@ func (r *run) checkDaily(ctx context.Context, previous backup, now time.Time) (c
 	return next, nil
 }
 
-// expired returns the ids of the sorted backups that are too old beside one of the time newest. It counts whole days in UTC, so only
-// the first run of a day finds any, and each run after one that has failed to delete them.
-func expired(backups []backup, newest time.Time, keepDays int) (ids []string) {
+// expired returns the ids of the sorted backups that are too old. It counts the days in UTC that have a backup, so a gap or a jump of
+// the clock is one day. Only the first run of a day finds any, and each run after one that has failed to delete them. The last backup of
+// a volume never expires.
+func expired(backups []backup, keepDays int) (ids []string) {
 	if keepDays == 0 {
 		return nil
 	}
-	age := func(b backup) int { return int(newest.Truncate(day).Sub(b.Time.Truncate(day)) / day) }
-	for i, b := range backups {
-		lastOfDay := i == len(backups)-1 || age(backups[i+1]) != age(b)
-		if age(b) > keepDays || age(b) > recentDays && !lastOfDay {
+	ages := map[string]int{}        // by date
+	nextDate := map[string]string{} // of the following backup, by volume
+	for _, b := range slices.Backward(backups) {
+		date := b.Time.Format(time.DateOnly)
+		if _, counted := ages[date]; !counted {
+			ages[date] = len(ages)
+		}
+		isNeeded := ages[date] <= recentDays
+		for _, volume := range b.Volumes {
+			isLast, isDaily := nextDate[volume] == "", nextDate[volume] != date && ages[date] <= keepDays
+			isNeeded = isNeeded || isLast || isDaily
+			nextDate[volume] = date
+		}
+		if !isNeeded {
 			ids = append(ids, b.ID)
 		}
 	}
-	return ids[:min(len(ids), maxForgotten)]
+	return ids[max(0, len(ids)-maxForgotten):]
 }
 
 // prune deletes backups and their data. It leaves them to the next run while the repository has a recent lock.

@@ -145,7 +145,7 @@ func TestAChangedByteFailsEachRunUntilItIsRepaired(t *testing.T) {
 	undo()
 	sound := f.read(pack)
 	f.write(pack, sound[:500]+string([]byte{^sound[500]})+sound[501:])
-	f.wantListed(first, second, f.save(day, errDamaged), f.save(day+time.Hour, errDamaged), f.save(9*day, errDamaged))
+	f.wantListed(first, second, f.save(day, errDamaged), f.save(day+time.Hour, errDamaged), f.save(2*day, errDamaged), f.save(3*day, errDamaged))
 	f.mountEmpty("db")
 	f.do(backupspec.Restore, first, errDamaged)
 	f.must(os.Remove(pack))
@@ -184,23 +184,24 @@ func TestAnAppendOnlyStoreNeedsKeepAll(t *testing.T) {
 	f.do(backupspec.Init, "", errAppendOnly)
 	f.save(61*day, errAppendOnly)
 	f.on("DELETE /snapshots/00000000", status(404)) // as in other kinds of stores, only a real deletion shows it
+	f.keepDays = 2
 	f.save(100*day, errAppendOnly)
 }
 
-func TestSixtyDaysLeaveThirty(t *testing.T) {
+func TestOneBackupADayStaysForTheDaysToKeep(t *testing.T) {
 	f := newFixture(t)
-	f.keepDays = 30
+	last := 4
+	if f.keepDays = 3; testenv.IsLong() {
+		f.keepDays, last = 30, 60
+	}
 	var want []string
-	for d := range 61 {
-		if !testenv.IsLong() && !slices.Contains([]int{0, 29, 30, 57, 58, 60}, d) {
-			continue
-		}
+	for d := range last + 1 {
 		f.write(f.dataDir+"/db/rows", noise(1000))
 		early, late := f.save(time.Duration(d)*day, nil), f.save(time.Duration(d)*day+time.Hour, nil)
-		if d >= 58 {
+		if d >= last-recentDays {
 			want = append(want, early)
 		}
-		if d >= 30 {
+		if d >= last-f.keepDays {
 			want = append(want, late)
 		}
 	}
@@ -213,10 +214,11 @@ func TestMostRunsCallResticTwice(t *testing.T) {
 	f := newFixture(t)
 	f.keepDays = 2
 	f.wrap(`printf '%s ' $3 >>"$0.calls"`)
-	for _, after := range []time.Duration{0, 3 * day, 3*day + time.Hour} {
+	for _, after := range []time.Duration{0, day, 2 * day, 3 * day, 3*day + time.Hour} {
 		f.save(after, nil)
 	}
-	if got, want := f.read(f.program+".calls"), "snapshots backup "+"snapshots check backup forget "+"snapshots backup "; got != want {
+	want := "snapshots backup " + strings.Repeat("snapshots check backup ", 3) + "forget snapshots backup "
+	if got := f.read(f.program + ".calls"); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -227,17 +229,17 @@ func TestALeftLockBlocksLittle(t *testing.T) {
 	// The locks of this host are stale as soon as their process has ended. Without "unlock", they are like recent ones of another.
 	const noUnlock = `[ $3 != unlock ] || exit 0`
 	f.on("DELETE /locks/", status(200))
-	first := f.save(0, nil)
+	first, older, newer := f.save(0, nil), f.save(day, nil), f.save(2*day, nil)
 	undo := f.wrap(noUnlock)
 	second := f.save(5*day, nil) // its attempts to prune leave nothing, because they find the shared lock first
-	f.wantListed(first, second)
+	f.wantListed(first, older, newer, second)
 	undo()
 
 	f.on("DELETE /snapshots/"+first, func(*http.Request) int { f.on("DELETE /locks/", status(200)); return 0 })
 	third := f.save(5*day+time.Hour, nil) // leaves an exclusive lock
 	f.hook.Store(nil)
 	undo = f.wrap(noUnlock)
-	f.wantListed(second, third)
+	f.wantListed(older, newer, second, third)
 	f.do(backupspec.Restore, third, nil)
 	f.save(6*day, errLocked)
 	undo()

@@ -18,18 +18,18 @@ func TestHourlyBackupsExpireOnceADay(t *testing.T) {
 	var kept []backup
 	end := noon.Add(60 * day)
 	for at := noon; !at.After(end); at = at.Add(time.Hour) {
-		ids := expired(kept, at, 30)
+		kept = append(kept, backup{Backup: backupspec.Backup{ID: at.String(), Time: at, Volumes: []string{"db"}}})
+		ids := expired(kept, 30)
 		if len(ids) > 0 && at.Hour() != 0 {
 			t.Fatalf("%v expire at %v, want that only at midnight", ids, at)
 		}
 		kept = slices.DeleteFunc(kept, func(b backup) bool { return slices.Contains(ids, b.ID) })
-		kept = append(kept, backup{Backup: backupspec.Backup{ID: at.String(), Time: at}})
 	}
 	if want := 28 + 2*24 + 13; len(kept) != want || !kept[0].Time.Equal(end.Add(-30*day+11*time.Hour)) {
 		t.Errorf("got %d backups since %v, want %d of 30 days", len(kept), kept[0].Time, want)
 	}
-	if ids := slices.Concat(expired(kept, end.Add(999*day), 0), expired(kept, noon, 30)); len(ids) > 0 {
-		t.Errorf("%v expire with --keep all or a clock that is behind, want none", ids)
+	if ids := expired(kept, 0); len(ids) > 0 {
+		t.Errorf("%v expire with --keep all, want none", ids)
 	}
 }
 

@@ -25,7 +25,8 @@ func (r *run) save(ctx context.Context, found listing) error {
 	if err != nil {
 		return err
 	}
-	previous := lastUntil(found.backups, next.Time)
+	previous := found.latest()
+	next.number = max(previous.number, previous.number+1) // a false backup can have the highest number
 	next.checked, err = r.checkDaily(ctx, previous, next.Time)
 	if errors.Is(err, errUnreachable) {
 		return err
@@ -42,22 +43,12 @@ func (r *run) save(ctx context.Context, found listing) error {
 	}
 	r.result.Backups = []backupspec.Backup{next.Backup}
 	if fault == nil {
-		fault = r.prune(ctx, expired(found.backups, next.Time, r.task.KeepDays))
+		fault = r.prune(ctx, expired(append(found.backups, next), r.task.KeepDays))
 	}
 	if fault != nil {
 		return fmt.Errorf("backup %.8s is stored, but %w", next.ID, fault)
 	}
 	return nil
-}
-
-// lastUntil returns the newest backup that is not after a time, or the zero value. Later ones are from a node with a wrong clock.
-func lastUntil(backups []backup, at time.Time) backup {
-	for _, b := range slices.Backward(backups) {
-		if !b.Time.After(at) {
-			return b
-		}
-	}
-	return backup{}
 }
 
 // describe returns what is known of the new backup before restic runs.
@@ -116,10 +107,11 @@ func (r *run) withdraw(ctx context.Context, at time.Time) error {
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), withdrawTimeout)
 	defer stop()
 	found, err := r.list(ctx)
-	b := lastUntil(found.backups, at)
-	if err != nil || !b.Time.Equal(at) {
+	i := slices.IndexFunc(found.backups, func(b backup) bool { return b.Time.Equal(at) })
+	if err != nil || i < 0 {
 		return err
 	}
+	b := found.backups[i]
 	if r.restic(ctx, &call{}, "forget", b.ID) == nil {
 		return nil
 	}
