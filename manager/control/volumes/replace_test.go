@@ -353,3 +353,22 @@ func TestTheOldHostGetsNoVolumeBackAfterARestoreOfTheSwarm(t *testing.T) {
 		})
 	}
 }
+
+func TestARestoreWaitsUntilEachTaskOfASilentNodeIsLost(t *testing.T) {
+	t.Parallel()
+	for _, req := range []*controlv1.CreateServiceRequest{plainService("data", 1), snapshotJob("db", "data")} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.Create(req)
+			w.Settle(nil)
+			w.Observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN})
+			if resp, err := w.replace(hostOff); !strings.Contains(resp.GetAwaited(), "to count as down") {
+				w.Errorf("got %v, %v; want a wait for the node", resp, err)
+			}
+			w.loseHost()
+			w.mustReplace(hostOff)
+			w.Settle(nil)
+			w.report(3)
+			w.wantPlaces("dev02*")
+		})
+	}
+}

@@ -81,9 +81,9 @@ func (r *replacement) checkUser(snap *store.Snapshot, t *store.Task, name string
 
 // checkSilentUser is checkUser for a task whose node does not report. Its error names neither the task nor its service.
 func (r *replacement) checkSilentUser(snap *store.Snapshot, t *store.Task, name string, m *modelv1.Mount) error {
+	mayWrite := !m.GetReadOnly() && !t.Held() && !snap.Service(t.Service).GetSpec().GetExclusive()
 	switch n := snap.Node(t.Node); {
-	case r.isOff(snap, n), volumespec.IsSnapshot(m), t.Held():
-	case !m.GetReadOnly() && !snap.Service(t.Service).GetSpec().GetExclusive():
+	case mayWrite && !r.isOff(snap, n):
 		return refuseSilent(name, n)
 	case t.HoldsReplica() && !lookup.IsDown(n): // the node could return, and the task continue with the former data
 		return stoppingTaskError("node " + display.NodeName(n) + " to answer or to count as down")
