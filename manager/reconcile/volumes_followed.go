@@ -68,6 +68,9 @@ func (f *Follower) Needs(name string, slots uint64) bool {
 	return false
 }
 
+// HasOwnVolume reports whether the newest task of a slot has used other data with the name of v, on another node.
+func (f *Follower) HasOwnVolume(v *modelv1.Volume) bool { return f.useOf(v).own }
+
 // UserBeforePin returns the newest task of a slot that follows v, if it has used the data without the pin, or nil.
 // After a move of v, that task would seem to have had a volume of its own.
 func (f *Follower) UserBeforePin(v *modelv1.Volume) *store.Task {

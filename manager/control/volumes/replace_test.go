@@ -372,3 +372,14 @@ func TestARestoreWaitsUntilEachTaskOfASilentNodeIsLost(t *testing.T) {
 		})
 	}
 }
+
+func TestARestoreTakesNoServiceFromItsOwnData(t *testing.T) {
+	t.Parallel()
+	for _, state := range []taskstate.State{taskstate.Running, taskstate.Complete} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.Task(80, w.Create(plainService("data", 1)), 1, 1, state)
+			_, err := w.replace()
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "service db has its own data", "--as NAME")
+		})
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -100,11 +101,28 @@ func (r *replacement) checkServices(snap *store.Snapshot, name string) error {
 		switch {
 		case len(volumespec.DriverOptions(m)) > 0:
 			return refuseReplacement(name, "restore it with --as NAME, and copy the files", "a service mounts it with the options of another file system")
+		case keepsOwnVolume(snap.Whole(), svc, name):
+			return refuseOwnVolume(snap, name, svc)
 		case unreported && !m.GetReadOnly() && !svc.GetSpec().GetExclusive():
 			return refuseSilent(name, n)
 		}
 	}
 	return nil
+}
+
+// keepsOwnVolume reports whether a service stays away from the pinned volume with the name, because it has other data.
+func keepsOwnVolume(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
+	v := snap.VolumeByName(name)
+	return v != nil && reconcile.NewFollower(snap, svc).HasOwnVolume(v) && !needsPinned(snap, svc, name)
+}
+
+func refuseOwnVolume(snap *store.Snapshot, name string, svc *modelv1.Service) error {
+	user := "a service outside of the team"
+	if snap.Service(idOf(svc.GetId())) != nil {
+		user = "service " + svc.GetSpec().GetName()
+	}
+	return refuseReplacement(name, "restore it with --as NAME, or give that service a volume with another name",
+		"%s has its own data with this name on another node, and would get the restored data instead", user)
 }
 
 // isSilent reports whether the managers cannot know what n runs. It is true for nil.
