@@ -193,3 +193,12 @@ func mountsOf(snap *store.Snapshot, name string) iter.Seq2[*modelv1.Service, *mo
 		}
 	}
 }
+
+// checkNotReplaced returns an error if a restore has separated the data x from the name under which a request has found it.
+func checkNotReplaced(snap *store.Snapshot, x id.ID, name string) error {
+	data, named := snap.Volume(x), snap.VolumeByName(name)
+	if data == named || cmp.Or(data, named).GetReplacement() == nil {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a restore has changed volume %s in the meantime", name), "see: ctl volume ls")
+}

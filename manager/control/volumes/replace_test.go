@@ -383,3 +383,21 @@ func TestARestoreTakesNoServiceFromItsOwnData(t *testing.T) {
 		})
 	}
 }
+
+func TestARemovalOrAnUnpinThatARestoreOvertakesChangesNothing(t *testing.T) {
+	t.Parallel()
+	unpin := func(w pinWorld, name string) error {
+		_, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: name})
+		return err
+	}
+	for _, name := range []string{"restored", "data"} {
+		for _, command := range []func(pinWorld, string) error{pinWorld.removeVolume, unpin} {
+			inRestoreWorld(t, func(w *restoreWorld) {
+				w.Raft.Before = func([]byte) error { w.Raft.Before = nil; w.mustReplace(); return nil }
+				w.WantRefusal(command(w.pinWorld, name), errdefs.IsFailedPrecondition, "a restore has changed volume "+name, "ctl volume ls")
+				w.Create(plainService("data", 1))
+				w.wantPlaces("dev02*")
+			})
+		}
+	}
+}

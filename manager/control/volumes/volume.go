@@ -258,7 +258,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 		return nil, err
 	}
 	if v.GetPinned() {
-		err = s.markVolumeRemoving(ctx, msg, name)
+		err = s.markVolumeRemoving(ctx, msg, snap.VolumeByName(name))
 	} else if err = s.endMoveTo(ctx, v); err == nil { // the state has no record of this volume, so apply adds none to the audit trail
 		err = s.cfg.RecordUse.Record(ctx, snap, &logv1.AuditObject{Kind: "volume", Name: name, Became: "asked to remove it"}, &logv1.AuditObject{Kind: "node", Id: v.GetNode(), Name: v.GetNodeName()})
 	}
@@ -284,10 +284,13 @@ func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
-func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVolumeRequest, name string) error {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOf(snap.VolumeByName(name).GetId()), nil }
+func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVolumeRequest, found *modelv1.Volume) error {
+	find := func(*store.Snapshot) (id.ID, error) { return idOf(found.GetId()), nil }
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Volume(x)
+		if err := checkNotReplaced(tx.Snapshot, x, found.GetName()); err != nil {
+			return err
+		}
 		if v == nil || v.GetRemoving() {
 			return nil
 		}
@@ -343,8 +346,8 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		resp.Warnings = nil
 		v := tx.Volume(x)
-		if v == nil {
-			return nil
+		if err := checkNotReplaced(tx.Snapshot, x, msg.GetRef()); err != nil || v == nil {
+			return err
 		}
 		if err := tx.MarkUnpinned(v.GetName()); err != nil {
 			return err
