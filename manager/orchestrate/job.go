@@ -282,6 +282,8 @@ func (p *jobPlanner) finishRun() {
 			servicemode.LastRun(s).Revision = p.revision()
 			endRun(servicemode.LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_RUNNING, "", 0)
 		})
+	case total == 0 && p.BacksUp:
+		p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_FAILED, "the job has 0 replicas")
 	case failures > 0:
 		p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_FAILED, fmt.Sprintf("%d of %d tasks failed", failures, total))
 	default:

@@ -45,6 +45,8 @@ type Situation struct {
 	PinsAnew func(revision uint64) bool
 	// SlotsHaveData is true if each slot has a volume of its own.
 	SlotsHaveData bool
+	// BacksUp is true if the last run of the job mounts snapshots, so that its completion counts as a backup.
+	BacksUp bool
 	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.
 	Remembers bool
 	// KeepsLastCompleted is true if the store keeps the last completed run of a job, which needs feature level 5.

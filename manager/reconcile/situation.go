@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -61,6 +62,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		KeepsFallback:      sp.snap.FeatureLevel() >= featurelevel.Fifth,
 		Replaceable:        func(task id.ID) bool { return sp.replaceable(sp.snap.Task(task), o) },
 		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
+		BacksUp:            len(SnapshotVolumes(sp.snap, sp.service, servicemode.LastRun(sp.service).GetRevision(), 1)) > 0,
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
 		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },

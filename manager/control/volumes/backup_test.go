@@ -134,3 +134,15 @@ func TestAVolumeShowsTheLastCompletedRunThatHadIt(t *testing.T) {
 		}
 	})
 }
+
+func TestARunWithoutReplicasIsNoBackup(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.Create(snapshotJob("db", "data"))
+		w.wantPlaces("dev03*")
+		w.change(func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicatedJob().Completions = 0 })
+		w.wantBackup(false, "")
+		w.restart()
+		w.wantBackup(false, "")
+	})
+}
