@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -36,4 +37,20 @@ func CheckTemplate(t *modelv1.TaskTemplate) error {
 	}
 	_, err := ParseTask(c.GetArgs())
 	return err
+}
+
+// CheckSaved returns an error unless a template with [Save] has a snapshot at each place in [DataDir], and at no other.
+func CheckSaved(t *modelv1.TaskTemplate) error {
+	if TaskOf(t).Action != Save {
+		return nil
+	}
+	for _, m := range t.GetContainer().GetMounts() {
+		switch saved := m.GetTarget() != TempDir; {
+		case saved && !volumespec.IsSnapshot(m):
+			return fmt.Errorf("mount at %.100q: without volume-snapshot, the backup can have live files or an empty volume", m.GetTarget())
+		case !saved && volumespec.IsSnapshot(m):
+			return fmt.Errorf("mount at %s: the backup has only the snapshots in %s", TempDir, DataDir)
+		}
+	}
+	return nil
 }

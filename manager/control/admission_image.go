@@ -89,6 +89,9 @@ func (a *admission) checkBackupImage(target *modelv1.TaskTemplate) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: image %s: %v", a.name, backupspec.Image, err),
 			`this image only runs the jobs of "ctl volume backup" and "ctl volume restore"; use an image of your own for others`)
 	}
+	if err := backupspec.CheckSaved(target); err != nil {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: %v", a.name, err), "set the volumes of the job with: ctl volume backup create VOLUME...")
+	}
 	return nil
 }
 

@@ -146,3 +146,17 @@ func TestARunWithoutReplicasIsNoBackup(t *testing.T) {
 		w.wantBackup(false, "")
 	})
 }
+
+func TestTheBackupImageSavesOnlySnapshots(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		job := snapshotJob("db", "data")
+		c := job.GetTemplate().GetContainer()
+		c.Image, c.Args, c.Mounts[0].Target = "skep.invalid/backup", []string{"save", "--repository=s3:a.test/b"}, "/data/data"
+		w.Create(job)
+		err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].VolumeSnapshot = nil })
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "without volume-snapshot", "ctl volume backup create")
+		err = w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].Target = "/tmp" })
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "only the snapshots in /data", "ctl volume backup create")
+	})
+}
