@@ -401,3 +401,25 @@ func TestARemovalOrAnUnpinThatARestoreOvertakesChangesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOlderStateFindsTheVolumeThatWasRestoredOnTheSameNode(t *testing.T) {
+	t.Parallel()
+	for _, duringDownload := range []bool{false, true} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.Create(plainService("data", 0))
+			if duringDownload {
+				w.add(92, "beside", 3)
+			}
+			w.Restore()
+			w.nodes[3] = []*modelv1.NodeVolume{{Name: "data", Id: num(92).Bytes()}, {Name: "data-before-1", Id: num(90).Bytes()}}
+			for n := range byte(3) {
+				w.report(3 - n)
+			}
+			w.scale(1)
+			w.wantPlaces("dev03*")
+			if got := w.Snapshot().Volume(num(92)); got.GetLabels()["of"] != "data" {
+				w.Errorf("got %v, want the restored data with the former labels", got)
+			}
+		})
+	}
+}
