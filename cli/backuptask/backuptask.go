@@ -64,7 +64,9 @@ type run struct {
 	workDir string
 	// answered is true after the first call of restic.
 	answered bool
-	result   backupspec.Result
+	// devices has the paths that a backup leaves out, because no container may create a device and the whole restore would fail.
+	devices []string
+	result  backupspec.Result
 }
 
 // main runs a task and prints its result.

@@ -33,8 +33,9 @@ func (r *run) restore(ctx context.Context, found listing) error {
 	if err := r.prepare(ctx, found.backups[at], volumes); err != nil {
 		return err
 	}
-	// The labels of SELinux belong to the host, and no container may change them.
-	args := []string{"restore", r.task.Backup + ":" + r.dataDir, "--target=" + r.dataDir, "--no-lock", "--verify", "--sparse", "--exclude-xattr=security.selinux"}
+	args := []string{"restore", r.task.Backup + ":" + r.dataDir, "--target=" + r.dataDir, "--no-lock", "--verify", "--sparse"}
+	// A backup of live files can have other attributes, such as the labels of SELinux. No container may set those.
+	args = append(args, "--include-xattr=user.*", "--include-xattr=system.posix_acl_*", "--include-xattr=security.capability")
 	for _, name := range volumes {
 		args = append(args, "--include=/"+name)
 	}

@@ -18,6 +18,12 @@ import (
 // withdrawTimeout limits the removal of an incomplete backup, which continues after a signal.
 const withdrawTimeout = 5 * time.Minute
 
+// maxDevices limits the device files in all volumes, for the length of the command line. With more, the run fails.
+const maxDevices = 5000
+
+// literal turns a path into a pattern of restic that matches no other path.
+var literal = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
+
 // save checks the repository, adds a backup, and deletes old ones. The check comes first, so that the backup can record its result. A
 // damaged repository still gets the backup, and loses none.
 func (r *run) save(ctx context.Context, found listing) error {
@@ -65,11 +71,23 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		err := eachFile(ctx, filepath.Join(r.dataDir, name), func(f file) error {
 			b.Size += f.size
 			b.space[name] += f.space
+			if f.isDevice {
+				r.devices = append(r.devices, f.path)
+			}
+			if len(r.devices) > maxDevices {
+				return errDevices
+			}
 			return nil
 		})
+		if errors.Is(err, errDevices) {
+			return b, errDevices.with(fmt.Sprint("more than ", maxDevices))
+		}
 		if err != nil {
 			return b, errUnreadable.with(r.login.quote(err.Error()))
 		}
+	}
+	if len(r.devices) > 0 {
+		r.progress.warn(fmt.Errorf("the backup leaves out device files, such as %.200q", r.devices[0]))
 	}
 	return b, nil
 }
@@ -77,6 +95,9 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 // upload stores a backup, and sets its id and its size.
 func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
 	args := []string{"backup", parentFlag, "--no-scan", "--host=" + host, "--tag=" + strings.Join(b.tags(), ","), "--time=" + b.Time.Format(time.DateTime+".999999999")}
+	for _, path := range r.devices {
+		args = append(args, "--exclude="+literal.Replace(path))
+	}
 	for _, name := range b.Volumes {
 		args = append(args, filepath.Join(r.dataDir, name))
 	}
