@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -65,8 +66,12 @@ func (e *explainer) awaitedVolume(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	if names := reconcile.AwaitedVolumes(e.snap, svc); len(names) > 0 {
 		name := names[0]
+		command, evidence := volumes.RestoreCommand(e.snap, name), "to back up the present data instead: "+phrase.ConfirmPinCommand(name)
+		if command == "" {
+			command, evidence = phrase.ConfirmPinCommand(name), "restore the data first, then pin it"
+		}
 		e.add(rankFailing, fmt.Sprintf("%s: its next run will wait, because volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
-			phrase.ConfirmPinCommand(name), "restore the data first, then pin it")
+			command, evidence)
 	}
 }
 

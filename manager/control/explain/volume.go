@@ -103,6 +103,9 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 			r.evidence = append(r.evidence, hint)
 			return
 		}
+		if refusals[i].Cause == schedule.Down {
+			r.evidence = append(r.evidence, e.restoreHint(v)...)
+		}
 		if refusals[i].Cause == schedule.OtherVolume && v.GetUsed() && !bytes.Equal(listed, v.GetId()) {
 			path := defaultVolumesDir + v.GetName()
 			r.command, r.evidence = "ls -A "+path+"/_data", []string{
@@ -111,9 +114,18 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 				"to give up the data and start with an empty volume: ctl volume unpin " + v.GetName(),
 				onMachine,
 			}
+			r.evidence = slices.Insert(r.evidence, 2, e.restoreHint(v)...)
 			return
 		}
 	}
+}
+
+// restoreHint returns one line for a volume with a backup job.
+func (e *explainer) restoreHint(v *modelv1.Volume) []string {
+	if command := volumes.RestoreCommand(e.snap, v.GetName()); command != "" {
+		return []string{"if the data is lost for good, use its backup: " + command}
+	}
+	return nil
 }
 
 // defaultVolumesDir is where a node with the default state directory has its volumes.

@@ -1,6 +1,9 @@
 package volumes
 
 import (
+	"maps"
+
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -14,9 +17,10 @@ import (
 const overdueRuns = 2
 
 // Backups returns the newest backup of each volume of which a job mounts a snapshot, by the name of the volume. A job outside
-// of the caller's teams counts, but has no name.
+// of the caller's teams counts, but has no name. Beside a job with the backup image, others do not count: they may only read.
 func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	all, whole := make(map[string]*controlv1.VolumeBackup), snap.Whole()
+	ofImage := make(map[string]*controlv1.VolumeBackup)
 	for job := range whole.Services() {
 		names := snapshotsOf(whole, job, job.GetTarget())
 		if len(names) == 0 || job.GetRemoving() {
@@ -25,16 +29,21 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 		run := servicemode.LastCompleted(job)
 		saved := snapshotsOf(whole, job, run.GetRevision())
 		overdue := job.GetSpec().GetSchedule() == nil || servicespec.MissedRuns(job, snap.Now()) >= overdueRuns
+		found := all
+		if backupspec.HasImage(whole.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate()) {
+			found = ofImage
+		}
 		for name := range names {
-			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue}
+			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
 			if saved[name] {
 				b.Age = new(max(0, snap.Now().UnixNano()-run.GetStartedAt()))
 			}
 			if snap.InScope(name) {
-				all[name] = newerBackup(all[name], b)
+				found[name] = newerBackup(found[name], b)
 			}
 		}
 	}
+	maps.Copy(all, ofImage)
 	return all
 }
 
@@ -66,6 +75,17 @@ func newerBackup(a, b *controlv1.VolumeBackup) *controlv1.VolumeBackup {
 	}
 	a.Overdue = a.GetOverdue() && b.GetOverdue()
 	return a
+}
+
+// RestoreCommand returns the command that restores a volume, or "" if no job with the backup image has it.
+func RestoreCommand(snap *store.Snapshot, name string) string {
+	for job := range snap.Services() {
+		hasImage := backupspec.HasImage(snap.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate())
+		if hasImage && snapshotsOf(snap, job, job.GetTarget())[name] {
+			return "ctl volume restore --to NODE " + name
+		}
+	}
+	return ""
 }
 
 // addBackups adds the newest backup to each pinned volume.

@@ -150,13 +150,48 @@ func TestARunWithoutReplicasIsNoBackup(t *testing.T) {
 func TestTheBackupImageSavesOnlySnapshots(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
-		job := snapshotJob("db", "data")
-		c := job.GetTemplate().GetContainer()
-		c.Image, c.Args, c.Mounts[0].Target = "skep.invalid/backup", []string{"save", "--repository=s3:a.test/b"}, "/data/data"
-		w.Create(job)
+		w.Create(resticJob("db"))
 		err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].VolumeSnapshot = nil })
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "without volume-snapshot", "ctl volume backup create")
 		err = w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].Target = "/tmp" })
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "only the snapshots in /data", "ctl volume backup create")
+	})
+}
+
+func resticJob(name string) *controlv1.CreateServiceRequest {
+	job := snapshotJob(name, "data")
+	c := job.GetTemplate().GetContainer()
+	c.Image, c.Args, c.Mounts[0].Target = "skep.invalid/backup", []string{"save", "--repository=s3:a.test/b"}, "/data/data"
+	job.Spec.Schedule = &modelv1.Schedule{Cron: "@daily"}
+	return job
+}
+
+func TestAJobThatOnlyReadsHidesNoMissingBackup(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.Create(snapshotJob("report", "data"))
+		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
+		w.wantBackup(true, "")
+		w.Create(resticJob("saver"))
+		w.wantBackup(false, "")
+	})
+}
+
+func TestExplainNamesTheBackupOfALostVolume(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		wantRestore := func(service string) {
+			if got := w.FormatAnswer(service); !strings.Contains(got, "ctl volume restore --to NODE data") {
+				w.Errorf("explain %s: %s; want the restore", service, got)
+			}
+		}
+		w.Create(resticJob("saver"))
+		w.Create(plainService("data", 1))
+		w.wantPlaces("dev03*")
+		w.loseHost()
+		w.wantPlaces("pending")
+		wantRestore("db")
+		searchWorld{pinWorld: w.pinWorld}.unpin()
+		wantRestore("saver")
 	})
 }

@@ -140,5 +140,10 @@ func keepDataHint(snap *store.Snapshot, names []string) string {
 			return fmt.Sprintf("another node has data of volume %s; choose it with: ctl volume create --opt pin=true --node NODE %[1]s", name)
 		}
 	}
+	for _, name := range names {
+		if command := RestoreCommand(snap, name); command != "" {
+			return "to keep the data, let its host join the swarm again; to use its backup: " + command
+		}
+	}
 	return "to keep the data, let its host join the swarm again; to give it up, use: ctl volume unpin " + strings.Join(names, " ")
 }
