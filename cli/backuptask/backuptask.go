@@ -73,8 +73,10 @@ type run struct {
 func (c container) main(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	r := &run{container: c, progress: &progress{out: stderr}}
 	err := watch(ctx, progressInterval, r.progress.print, func(ctx context.Context) error { return r.do(ctx, args) })
+	results := json.NewEncoder(stdout)
+	results.SetEscapeHTML(false) // operators read it in the log
 	if err == nil {
-		return json.NewEncoder(stdout).Encode(r.result)
+		return results.Encode(r.result)
 	}
 	if ctx.Err() != nil {
 		err = errStopped
@@ -83,7 +85,7 @@ func (c container) main(ctx context.Context, args []string, stdout, stderr io.Wr
 	if f, ok := errors.AsType[*failure](err); ok {
 		r.result.Hint = f.hint
 	}
-	_ = json.NewEncoder(stdout).Encode(r.result) // the task fails anyway
+	_ = results.Encode(r.result) // the task fails anyway
 	return iostreams.Status(1)
 }
 

@@ -105,8 +105,10 @@ func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
 	c := &call{onMessage: func(m message) {
 		if m.Type == "summary" {
 			b.ID, b.Size, r.result.Uploaded = m.SnapshotID, m.Size, m.Uploaded
-		} else {
+		} else if m.BytesDone < b.Size {
 			r.progress.setBytes("saving", m.BytesDone, b.Size)
+		} else {
+			r.progress.set("all files are read; waiting for the store")
 		}
 	}}
 	err := r.locking(ctx, c, args...)

@@ -106,22 +106,45 @@ func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
 		repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"},
 		node: &modelv1.Node{Id: id.New().Bytes()}, backup: backupspec.Backup{ID: strings.Repeat("a", 64)},
 	}
-	begun := first.planDownload()
-	first.jobs = append(first.jobs, jobWith(begun.job, first.downloadTemplate(begun)))
+	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
 	for name, tt := range map[string]struct {
-		change   func(*restore)
-		exists   bool
-		outdated int
+		change           func(*restore)
+		finds, continues bool
 	}{
-		"the same":     {func(*restore) {}, true, 0},
-		"newer backup": {func(r *restore) { r.backup.ID = strings.Repeat("b", 64) }, false, 1},
-		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, false, 1},
-		"a drill":      {func(r *restore) { r.as = "drill" }, false, 0},
+		"the same":     {func(*restore) {}, true, true},
+		"newer backup": {func(r *restore) { r.backup.ID = strings.Repeat("b", 64) }, true, false},
+		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, true, false},
+		"a drill":      {func(r *restore) { r.as = "drill" }, false, false},
 	} {
 		r := first
 		tt.change(&r)
-		if d := r.planDownload(); d.exists != tt.exists || (d.sources["db"] == begun.sources["db"]) != tt.exists || len(d.outdated) != tt.outdated {
-			t.Errorf("%s: %+v, want exists %t and %d outdated", name, d, tt.exists, tt.outdated)
+		if job := r.earlierJob(); (job != nil) != tt.finds || r.continues(job) != tt.continues {
+			t.Errorf("%s: job %v, want found %t and continued %t", name, job, tt.finds, tt.continues)
+		}
+	}
+}
+
+func TestOnlyARecentDownloadOfTheSameCommandOutlastsANewerBackup(t *testing.T) {
+	t.Parallel()
+	begun, now := strings.Repeat("a", 64), time.Unix(1e9, 0)
+	for _, tt := range []struct {
+		firstFlag, nextFlag string
+		endedAt             int64
+		want                string
+	}{
+		{"", "", 0, begun},
+		{"", "", now.Add(-time.Minute).UnixNano(), begun},
+		{"", "", now.Add(-latestLifetime).UnixNano(), ""},
+		{"aa", "", 0, ""},
+		{"", "bb", 0, "bb"},
+	} {
+		r := restore{repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"}, backupFlag: tt.firstFlag}
+		r.node, r.backup.ID = &modelv1.Node{Id: id.New().Bytes()}, begun
+		d := r.newDownload()
+		job := &modelv1.Service{Spec: r.downloadSpec(), Job: &modelv1.JobStatus{Runs: []*modelv1.JobRun{{EndedAt: tt.endedAt}}}}
+		r.jobs, r.backupFlag = []*controlv1.ServiceView{{Service: job, Template: r.downloadTemplate(d)}}, tt.nextFlag
+		if got := r.wantedBackup(now); got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
 		}
 	}
 }

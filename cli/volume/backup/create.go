@@ -85,7 +85,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) erro
 		return err
 	}
 	r.api.Streams().Info("The repository already has %s, the latest of %s.", formatter.Count(uint64(len(backups)), "backup"), r.timeOf(backups[len(backups)-1]))
-	return confirm(ctx, c, r.api, "Save the present data as the latest backup?", `to get that backup first, use "ctl volume restore"; --force confirms`)
+	return confirm(ctx, c, r.api, "Save the present data as the latest backup?", `to get that backup first, use "ctl volume restore" with the same --repository, --login and --key-file; --force confirms`)
 }
 
 // confirm returns an error unless the user or --force confirms.
@@ -115,7 +115,8 @@ func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, 
 		case first == nil:
 			first = v
 		case !bytes.Equal(first.GetNode(), v.GetNode()):
-			return nil, refuse("use one command for each node", "volume %s is on node %s, and %s on %s", volumes[0], first.GetNodeName(), name, v.GetNodeName())
+			return nil, refuse(`bring them together with "ctl volume move" or "ctl volume restore", or give each node its own job`,
+				"volume %s is on node %s, and %s on %s", volumes[0], first.GetNodeName(), name, v.GetNodeName())
 		}
 	}
 	return first.GetNode(), nil
@@ -140,10 +141,8 @@ func (r *repository) schedule(ctx context.Context, p policy, volumes []string) e
 	spec := jobSpec(name)
 	spec.Schedule = p.schedule
 	spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, MaxAttempts: retries, Delay: int64(retryDelay)}
-	warnings, err := r.createJob(ctx, spec, t)
-	if errdefs.IsAlreadyExists(err) {
-		return refuse("remove that service, or choose another name with --name", "%v", err)
-	} else if err != nil {
+	_, warnings, err := r.createJob(ctx, spec, t)
+	if err != nil {
 		return err
 	}
 	r.api.Streams().Warnings(warnings)

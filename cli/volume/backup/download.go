@@ -2,14 +2,17 @@ package backup
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -18,78 +21,121 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// downloadInfix and a random id follow the names of the repository and the volumes in those of a download.
+// downloadInfix and an id follow the names of the repository and the volumes in those of a download.
 const downloadInfix = "_restore-"
 
 // A download is the job that fills new volumes from a backup. It is all that an unfinished restore leaves in the swarm.
 type download struct {
+	// job is the id of the job, or "" until it exists.
 	job string
 	// sources has the new volumes, by their names in the backup.
 	sources map[string]string
-	// exists is true if an earlier command has created the job.
-	exists bool
-	// outdated are the downloads of the same volumes from other backups, or to other nodes.
-	outdated []*controlv1.ServiceView
 }
 
-// planDownload returns the download to continue, or a new one. An unfinished one never decides which backup is restored.
-func (r *restore) planDownload() download {
-	suffix := downloadInfix + id.New().Short()
-	d := download{job: r.name + suffix, sources: map[string]string{}}
+const (
+	// latestLabel marks the download of a command without --backup.
+	latestLabel = "restores-latest"
+	// latestLifetime is the time after the end of such a download from which the same command means a newer backup.
+	latestLifetime = time.Hour
+)
+
+// jobName depends only on the volumes, so that they have one download at a time.
+func (r *restore) jobName() string {
+	names := strings.Join(slices.Sorted(slices.Values(r.volumes)), " ") + "/" + r.as
+	return fmt.Sprintf("%s%s%.4x", r.name, downloadInfix, sha256.Sum256([]byte(names)))
+}
+
+// earlierJob returns the download that an earlier command has left for the volumes, or nil.
+func (r *restore) earlierJob() *controlv1.ServiceView { return r.jobNamed(r.jobName()) }
+
+// wantedBackup returns the beginning of an id, or "" for the latest backup. A repeated command keeps its backup, also if a
+// scheduled run has added one meanwhile.
+func (r *restore) wantedBackup(now time.Time) string {
+	job := r.earlierJob()
+	ended := servicemode.LastRun(job.GetService()).GetEndedAt()
+	recent := ended == 0 || now.Sub(time.Unix(0, ended)) < latestLifetime
+	sameCommand := r.backupFlag == "" && r.hasSameNode(job) && job.GetService().GetSpec().GetLabels()[latestLabel] == "true"
+	if sameCommand && recent {
+		return backupspec.TaskOf(job.GetTemplate()).Backup
+	}
+	return r.backupFlag
+}
+
+func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
+	return slices.Contains(job.GetTemplate().GetPlacement().GetConstraints(), onNode(r.node.GetId()))
+}
+
+// checkFinished removes the job of a complete download whose volume is gone, and returns an error for it. Usually a command was
+// interrupted after its last step, and the data can have changed since.
+func (r *restore) checkFinished(ctx context.Context) error {
+	job := r.earlierJob()
+	run := servicemode.LastCompleted(job.GetService())
+	if run == nil {
+		return nil
+	}
+	resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: sourcesOf(job.GetTemplate())[r.volumes[0]]})
+	if resp.GetVolume().GetPinned() || err != nil && !errdefs.IsNotFound(err) {
+		return err
+	}
+	r.removeJob(ctx, idOf(job))
+	return refuse(`check the result with "ctl volume ls"; to restore once more, repeat the command`, "the restore of backup %.8s has already ended, %s",
+		backupspec.TaskOf(job.GetTemplate()).Backup, formatter.Ago(run.GetEndedAt(), r.api.Streams().Now().UnixNano()))
+}
+
+func (r *restore) newDownload() download {
+	d, suffix := download{sources: map[string]string{}}, downloadInfix+id.New().Short()
 	for _, volume := range r.volumes {
 		d.sources[volume] = r.newName(volume) + suffix
-	}
-	for _, v := range r.jobs {
-		switch t := v.GetTemplate(); {
-		case !r.fillsSameVolumes(v):
-		case backupspec.TaskOf(t).Backup == r.backup.ID && slices.Contains(t.GetPlacement().GetConstraints(), onNode(r.node.GetId())):
-			d.job, d.sources, d.exists = nameOf(v), sourcesOf(t), true
-		default:
-			d.outdated = append(d.outdated, v)
-		}
 	}
 	return d
 }
 
-// fillsSameVolumes reports whether a job is a download for the volumes of r.
-func (r *restore) fillsSameVolumes(job *controlv1.ServiceView) bool {
-	random, isDownload := strings.CutPrefix(nameOf(job), r.name+downloadInfix)
-	sources := sourcesOf(job.GetTemplate())
-	differs := func(volume string) bool { return sources[volume] != r.newName(volume)+downloadInfix+random }
-	return isDownload && len(sources) == len(r.volumes) && !slices.ContainsFunc(r.volumes, differs)
+// continues reports whether an earlier job, which can be nil, has the backup and the node of r.
+func (r *restore) continues(job *controlv1.ServiceView) bool {
+	return backupspec.TaskOf(job.GetTemplate()).Backup == r.backup.ID && r.hasSameNode(job)
 }
 
-// download returns when the volumes of d are complete.
-func (r *restore) download(ctx context.Context, d download) error {
-	for _, job := range d.outdated {
-		r.discard(ctx, job)
+// download returns the new volumes when they are complete.
+func (r *restore) download(ctx context.Context) (d download, err error) {
+	complete := false
+	if earlier := r.earlierJob(); r.continues(earlier) {
+		d = download{idOf(earlier), sourcesOf(earlier.GetTemplate())}
+		complete, err = r.resume(ctx, d)
+	} else {
+		if earlier != nil {
+			r.discard(ctx, earlier)
+		}
+		d = r.newDownload()
+		d.job, _, err = r.createJob(ctx, r.downloadSpec(), r.downloadTemplate(d)) // it would warn that the lost node does not answer
 	}
-	complete, err := r.startDownload(ctx, d)
 	if err != nil || complete {
-		return err
+		return d, err
 	}
 	_, err = r.awaitRun(ctx, d.job, "restore "+strings.Join(r.volumes, ", "))
-	r.api.Waiting("job %s; the same command continues the restore", d.job)
-	return err
+	r.api.Waiting("job %s; the same command continues the restore, and another --to begins it again", r.jobName())
+	return d, err
 }
 
-func (r *restore) startDownload(ctx context.Context, d download) (complete bool, err error) {
-	t := r.downloadTemplate(d)
-	if !d.exists {
-		_, err := r.createJob(ctx, jobSpec(d.job), t) // it would warn that the lost node does not answer
-		return false, err
-	}
+// resume starts another run of a download if the last one has failed.
+func (r *restore) resume(ctx context.Context, d download) (complete bool, err error) {
 	job, err := r.getJob(ctx, d.job)
 	if err != nil {
 		return false, err
 	}
-	r.api.Streams().Info("Continuing with job %s.", d.job)
+	r.api.Streams().Info("Continuing with job %s.", nameOf(job))
 	if run := servicemode.LastRun(job.GetService()); run.GetEndedAt() == 0 || run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 		return run.GetEndedAt() != 0, nil
 	}
+	t := r.downloadTemplate(d)
 	return false, r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
 		v.Template.Secrets, v.Template.Container.Args = t.GetSecrets(), t.GetContainer().GetArgs()
 	})
+}
+
+func (r *restore) downloadSpec() *modelv1.ServiceSpec {
+	spec := jobSpec(r.jobName())
+	spec.Labels = map[string]string{latestLabel: strconv.FormatBool(r.backupFlag == "")}
+	return spec
 }
 
 func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
@@ -109,10 +155,13 @@ func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
 // discard removes an unfinished download with its volumes, whose space the next one can need.
 func (r *restore) discard(ctx context.Context, job *controlv1.ServiceView) {
 	r.api.Streams().Info("Removing the unfinished job %s.", nameOf(job))
-	r.removeJob(ctx, nameOf(job))
+	r.removeJob(ctx, idOf(job))
 	for _, volume := range sourcesOf(job.GetTemplate()) {
+		if !strings.Contains(volume, downloadInfix) { // an operator has added the mount
+			continue
+		}
 		if err := r.removeVolume(ctx, volume); err != nil {
-			r.api.Streams().Warn(fmt.Sprintf("its volume is left (%v); delete it with: ctl volume rm %s", err, volume))
+			r.api.Streams().Warn(fmt.Sprintf("its volume is left (%v); delete it later with \"ctl volume rm %s\", or unpin it if its node is lost", err, volume))
 		}
 	}
 }

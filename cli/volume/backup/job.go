@@ -27,6 +27,8 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 
 func nameOf(v *controlv1.ServiceView) string { return v.GetService().GetSpec().GetName() }
 
+func idOf(v *controlv1.ServiceView) string { return formatter.ID(v.GetService().GetId()) }
+
 // sourcesOf returns the volumes that a task mounts, by their names in the backup.
 func sourcesOf(t *modelv1.TaskTemplate) map[string]string {
 	sources := map[string]string{}
@@ -70,26 +72,29 @@ func jobSpec(name string) *modelv1.ServiceSpec {
 	}
 }
 
-// createJob creates a job, and returns the warnings of the managers.
-func (r *repository) createJob(ctx context.Context, spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) ([]string, error) {
+// createJob creates a job. Callers follow it by its id, because another command can reuse the name.
+func (r *repository) createJob(ctx context.Context, spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) (job string, warnings []string, err error) {
 	req := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: spec, Template: t}
 	if job := r.scheduledJob(); job != nil && len(t.GetNetworks()) == 0 { // the default of the swarm can be another one
 		req.Networks = []*controlv1.NetworkRef{{Ref: "host"}}
 	}
 	r.api.Waiting("the swarm to accept job %s", spec.GetName())
 	resp, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateService, req)
-	return resp.GetWarnings(), err
+	if errdefs.IsAlreadyExists(err) {
+		err = refuse("wait for the command that has created it; if none runs, and the service is not your own: ctl service rm "+spec.GetName(), "%v", err)
+	}
+	return formatter.ID(resp.GetId()), resp.GetWarnings(), err
 }
 
-func (r *repository) getJob(ctx context.Context, name string) (*controlv1.ServiceView, error) {
-	resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: name})
+func (r *repository) getJob(ctx context.Context, ref string) (*controlv1.ServiceView, error) {
+	resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: ref})
 	return resp.GetService(), err
 }
 
 // startRun changes a job and starts a run, in place of one in progress.
-func (r *repository) startRun(ctx context.Context, name string, change func(*controlv1.ServiceView)) error {
+func (r *repository) startRun(ctx context.Context, ref string, change func(*controlv1.ServiceView)) error {
 	for try := 1; ; try++ {
-		v, err := r.getJob(ctx, name)
+		v, err := r.getJob(ctx, ref)
 		if err != nil {
 			return err
 		}
@@ -97,7 +102,7 @@ func (r *repository) startRun(ctx context.Context, name string, change func(*con
 		change(v)
 		v.Template.Force = force + 1
 		_, err = conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.UpdateService, &controlv1.UpdateServiceRequest{
-			RequestId: conn.RequestID(), Ref: name, Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: v.GetTemplate(),
+			RequestId: conn.RequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: v.GetTemplate(),
 		})
 		if !conn.RetriesConflict(err, try) {
 			return err
@@ -105,25 +110,26 @@ func (r *repository) startRun(ctx context.Context, name string, change func(*con
 	}
 }
 
-func (r *repository) removeJob(ctx context.Context, name string) {
+func (r *repository) removeJob(ctx context.Context, ref string) {
 	ctx, stop := cleanupContext(ctx)
 	defer stop()
-	_, err := conn.Change(ctx, r.api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name})
+	_, err := conn.Change(ctx, r.api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: ref})
 	if err != nil && !errdefs.IsNotFound(err) {
-		r.api.Streams().Warn(fmt.Sprintf("job %s is left (%v); remove it with: ctl service rm %[1]s", name, err))
+		r.api.Streams().Warn(fmt.Sprintf("job %s is left (%v); remove it with: ctl service rm %[1]s", ref, err))
 	}
 }
 
 // list returns the backups, oldest first. It runs a job for that, with [backupspec.List] or [backupspec.Init].
 func (r *repository) list(ctx context.Context, task backupspec.Task, node []byte) ([]backupspec.Backup, error) {
-	name := fmt.Sprintf("%s-%s-%s", r.name, task.Action, id.New().Short())
-	_, err := r.createJob(ctx, jobSpec(name), r.template(task, node, nil))
-	if err == nil || conn.OutcomeUnknown(err) {
-		defer r.removeJob(ctx, name)
+	name := r.name + "-list-" + id.New().Short()
+	if task.Action == backupspec.Init { // two at once would damage a new repository
+		name = r.name + jobSuffix + "-init"
 	}
+	job, _, err := r.createJob(ctx, jobSpec(name), r.template(task, node, nil))
 	if err != nil {
 		return nil, err
 	}
-	result, err := r.awaitRun(ctx, name, "open the backups of "+r.name)
+	defer r.removeJob(ctx, job)
+	result, err := r.awaitRun(ctx, job, "open the backups of "+r.name)
 	return result.Backups, err
 }

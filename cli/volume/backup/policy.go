@@ -32,7 +32,7 @@ type policy struct {
 func policyFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "schedule", DefaultText: "@hourly", Usage: "back up at the times of a `CRON` expression, in UTC"},
-		&cli.StringFlag{Name: "keep", DefaultText: "30d", Usage: "keep all backups of two days, and one a day for `DAYS`; all deletes none"},
+		&cli.StringFlag{Name: "keep", DefaultText: "30d", Usage: "keep all backups of two days, and one of each of the last `DAYS` with a backup; all deletes none"},
 		&cli.StringFlag{Name: "snapshot", DefaultText: "freeze", Usage: "get consistent files by `METHOD`: freeze, command, or none for files that never change"},
 		&cli.DurationFlag{Name: "max-pause", Value: volumespec.DefaultMaxPause, Usage: "fail a run that would freeze the containers for more than `DURATION`"},
 		&cli.StringFlag{Name: "command", Usage: "save the tar archive that the shell `COMMAND` prints in the container with the volume"},

@@ -80,7 +80,8 @@ func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repos
 func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err error) {
 	switch {
 	case c.String("repository") == "" || c.String("key-file") == "":
-		return password, iostreams.UsageError("%s: want both --repository and --key-file", iostreams.CommandPath(c.Command.HelpName))
+		return password, iostreams.WithHint(iostreams.UsageError("%s: want both --repository and --key-file", iostreams.CommandPath(c.Command.HelpName)),
+			`they go together with --login; to change only the credentials, use "ctl secret rotate"`)
 	case !validName.MatchString(r.name):
 		return password, iostreams.WithHint(iostreams.UsageError("name %.60q: want at most 39 letters, digits, _ and -", r.name), "choose one with --name")
 	}
@@ -114,9 +115,11 @@ func (r *repository) readJobs(ctx context.Context) error {
 }
 
 // scheduledJob returns the job that saves to the repository, or nil.
-func (r *repository) scheduledJob() *controlv1.ServiceView {
+func (r *repository) scheduledJob() *controlv1.ServiceView { return r.jobNamed(r.name + jobSuffix) }
+
+func (r *repository) jobNamed(name string) *controlv1.ServiceView {
 	for _, v := range r.jobs {
-		if nameOf(v) == r.name+jobSuffix {
+		if nameOf(v) == name {
 			return v
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -43,7 +44,7 @@ func RestoreCommand(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			defer repo.close(ctx)
-			r := restore{repository: repo, volumes: c.Args().Slice(), as: c.String("as"), hostsOff: c.StringSlice("host-is-off")}
+			r := restore{repository: repo, volumes: c.Args().Slice(), as: c.String("as"), backupFlag: c.String("backup"), hostsOff: c.StringSlice("host-is-off")}
 			return r.run(ctx, c)
 		}),
 	}
@@ -69,41 +70,56 @@ func checkRestoreFlags(c *cli.Context) error {
 type restore struct {
 	*repository
 	// volumes are the names in the backup. as is the new name of the only one, or "".
-	volumes  []string
-	as       string
-	hostsOff []string
-	node     *modelv1.Node
-	backup   backupspec.Backup
+	volumes []string
+	as      string
+	// backupFlag is the beginning of an id, or "" for the latest backup.
+	backupFlag string
+	hostsOff   []string
+	node       *modelv1.Node
+	backup     backupspec.Backup
 }
 
 func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.findNode(ctx, c.String("to")); err != nil {
 		return err
 	}
-	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
-	if err != nil {
+	if err := r.checkFinished(ctx); err != nil {
 		return err
 	}
-	if r.backup, err = choose(backups, r.volumes, c.String("backup")); err != nil {
-		return err
-	}
-	d := r.planDownload()
-	check := r.replacement(d)
+	check := r.replacement(r.newDownload())
 	check.DryRun = true
 	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {
 		return err
 	}
-	r.api.Streams().Info("Backup %s is of %s, and has %s.", shortID(r.backup), r.timeOf(r.backup), formatter.Bytes(r.backup.Size))
-	if r.as == "" {
-		question := "Restore " + strings.Join(r.volumes, ", ") + " on node " + formatter.NodeName(r.node) + ", without the changes since then?"
-		if err := confirm(ctx, c, r.api, question, "--force confirms the backup, and --backup ID chooses another one"); err != nil {
-			return err
-		}
+	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
+	if err != nil {
+		return err
 	}
-	if err := r.download(ctx, d); err != nil {
+	if r.backup, err = choose(backups, r.volumes, r.wantedBackup(r.api.Streams().Now())); err != nil {
+		return err
+	}
+	if err := r.confirm(ctx, c); err != nil {
+		return err
+	}
+	d, err := r.download(ctx)
+	if err != nil {
 		return err
 	}
 	return r.replace(ctx, d)
+}
+
+// confirm shows the backup, and asks unless the volume gets a new name.
+func (r *restore) confirm(ctx context.Context, c *cli.Context) error {
+	s := r.api.Streams()
+	s.Info("Backup %s is of %s, and has %s.", shortID(r.backup), r.timeOf(r.backup), formatter.Bytes(r.backup.Size))
+	if r.as != "" {
+		return nil
+	}
+	if len(r.volumes) < len(r.backup.Volumes) {
+		s.Warn("the backup has the volumes " + strings.Join(r.backup.Volumes, ", ") + "; name them all if their files belong together, or if the node changes")
+	}
+	question := "Restore " + strings.Join(r.volumes, ", ") + " on node " + formatter.NodeName(r.node) + ", without the changes since then?"
+	return confirm(ctx, c, r.api, question, "--force confirms the backup, and --backup ID chooses another one")
 }
 
 // findNode sets the node that gets the data. Without a ref, it is that of the first volume.
@@ -116,7 +132,7 @@ func (r *restore) findNode(ctx context.Context, ref string) error {
 		}
 		ref = formatter.ID(resp.GetVolume().GetNode())
 	}
-	nodes, _, err := conn.ListNodes(ctx, r.api, nil)
+	nodes, err := r.listNodes(ctx)
 	if err != nil {
 		return err
 	}
@@ -129,6 +145,32 @@ func (r *restore) findNode(ctx context.Context, ref string) error {
 			"node %s is paused or drained, so it cannot run the restore", formatter.NodeName(r.node))
 	}
 	return nil
+}
+
+// offPatience limits the wait for the managers to notice that a host is off. They then refuse the restore if a task runs there.
+const offPatience = 10 * time.Second
+
+// listNodes returns the nodes when no host that is off counts as ready any more. It drops removed nodes from hostsOff.
+func (r *restore) listNodes(ctx context.Context) ([]*controlv1.NodeView, error) {
+	now := r.api.Streams().Now
+	for limit := now().Add(offPatience); ; {
+		nodes, _, err := conn.ListNodes(ctx, r.api, nil)
+		if err != nil {
+			return nil, err
+		}
+		anyReady := false
+		r.hostsOff = slices.DeleteFunc(r.hostsOff, func(ref string) bool {
+			n, err := readyNode(nodes, ref)
+			anyReady = anyReady || n != nil
+			return errdefs.IsNotFound(err) // after a typing error, the managers name the right one
+		})
+		if !anyReady || now().After(limit) {
+			return nodes, nil
+		}
+		if err := r.api.Pause(ctx); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // readyNode returns the ready node with a name or id. A new host often has the name of the lost one.

@@ -44,7 +44,7 @@ type watchedRun struct {
 // awaitRun returns the result of the last run of a job. It does not wait for the restart of a task that has failed.
 func (r *repository) awaitRun(ctx context.Context, job, what string) (backupspec.Result, error) {
 	w, s := watchedRun{api: r.api, what: what}, r.api.Streams()
-	r.api.Waiting("job %s to %s", job, what)
+	r.api.Waiting("the job to %s", what)
 	for reported := s.Now(); ; {
 		t, err := r.currentTask(ctx, job)
 		switch {

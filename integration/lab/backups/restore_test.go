@@ -20,6 +20,7 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.write("second")
 	s.check(s.Hosts["dev02"].Kill())
 	s.Until(s.manager, "ctl node ls", "Down")
+	s.refused("ctl node rm dev02", "ctl volume restore --to NODE db")
 	s.refused("ctl volume restore db", "node dev02 is not ready", "--to")
 	s.refused("ctl volume restore --force --to dev01 db", "--host-is-off dev02")
 	s.typed("volume-backups", "## The host is lost", "dev03=dev01")
@@ -62,6 +63,12 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("cat /var/lib/skep/volumes/db-before-*/_data/note", "third")
 	s.Until(s.manager, "ctl service ls --format '{{.Name}}' | grep -vx -e db -e db-backup; ctl secret ls -q | tail -n +3", "")
 
+	s.do("ctl volume restore --as gone db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
+	s.Until(s.manager, "ctl service ls | grep db_restore", "1/1 completed")
+	s.do("ctl volume unpin $(ctl volume ls -q | grep gone_restore)")
+	s.refused("ctl volume restore --as gone db", "has already ended")
+	s.do("ctl volume restore --as gone db")
+
 	_, err := s.store.Shell(s.Ctx, "for f in $(find "+lab.StoreDir+"/db/data -size +1M); do echo damage | dd of=$f bs=1 seek=999 conv=notrunc; done")
 	s.check(err)
 	s.refused("ctl volume restore --as damaged db", "is damaged")
@@ -102,4 +109,18 @@ ctl exec shop_db.1 sh -c 'echo first >/data/note; chown 100001:70 /data/note /da
 	s.refused("ctl --context shop volume restore --to dev01 --as shop_two shop_db", "dev01")
 	manager := "rest:http://" + s.Hosts["dev01"].Address().String() + ":2377"
 	s.refused("ctl --context shop volume backup ls --key-file backup.key --repository "+manager+" shop_db", "refused")
+}
+
+func TestTwoCommandsAtOnceDoTheWorkOnce(t *testing.T) {
+	testenv.Long(t)
+	s := newSwarm(t, nil, "dev02")
+	s.createNotes("dev02", "")
+	twice := func(command string) { s.do(command+" & "+command+" & wait", "already exists") }
+	s.do("openssl rand -hex 32 >backup.key; ctl secret create s3 s3.env")
+	twice("ctl volume backup create --login s3 --key-file backup.key --repository " + s.store.S3 + " db")
+	s.do("ctl secret rotate s3 s3.env; ctl volume backup create db")
+	s.check(s.Hosts["dev02"].Kill())
+	twice("ctl volume restore -f --to dev01 --host-is-off dev02 db") // the node still counts as ready
+	s.awaitNote("dev01", "first")
+	s.Until(s.manager, "(ctl service ls; ctl volume ls) | grep restore", "")
 }

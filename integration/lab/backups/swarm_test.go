@@ -56,15 +56,18 @@ func (s *swarm) check(errs ...error) {
 	}
 }
 
+// inTmp keeps files and contexts out of the home directory, which lab hosts share with the machine.
+const inTmp = "cd /tmp; export XDG_CONFIG_HOME=/tmp; "
+
 // do runs commands on the manager, which must all succeed.
 func (s *swarm) do(script string, want ...string) string {
 	s.Helper()
-	return strings.TrimSpace(s.Must(s.manager, "set -e; cd /tmp; "+script, want...))
+	return strings.TrimSpace(s.Must(s.manager, "set -e; "+inTmp+script, want...))
 }
 
 func (s *swarm) refused(script string, want ...string) {
 	s.Helper()
-	s.MustExit(s.manager, "cd /tmp; "+script, 1, want...)
+	s.MustExit(s.manager, inTmp+script, 1, want...)
 }
 
 // typed runs a section of a guide, and answers its questions with yes. See [guide.Code] for the changes.
@@ -84,7 +87,9 @@ func (s *swarm) backUp(location string) string {
 	return s.typed("volume-backups", "## Back up a volume", storeAt(location), "@hourly="+distantSchedule())
 }
 
-func distantSchedule() string { return fmt.Sprintf("'0 0 1 %d *'", time.Now().AddDate(0, 6, 0).Month()) }
+func distantSchedule() string {
+	return fmt.Sprintf("'0 0 1 %d *'", time.Now().AddDate(0, 6, 0).Month())
+}
 
 // quickly are flags that save the waits of a service.
 const quickly = " -q --update-monitor 100ms --stop-grace-period 100ms "
