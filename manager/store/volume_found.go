@@ -54,9 +54,26 @@ func (s *state) findVolumes(n *modelv1.Node, d *modelv1.NodeDescription) {
 			s.takeOver(n, name, x)
 		}
 		if restored && !bytes.Equal(x, n.GetDescription().GetVolumes()[name]) {
-			s.correctReplaced(n, d, name)
+			s.correctReplaced(n, name, x)
 			s.findVolume(n, name, x, first)
 		}
+	}
+}
+
+// correctReplaced lets the pins of n follow its list, in which the data x has got a name since the state was saved.
+func (s *state) correctReplaced(n *modelv1.Node, name string, x []byte) {
+	named, data := (&Snapshot{state: s}).VolumeByName(name), s.volume(x)
+	if named == data || checkID(KindVolume, x) != nil || featurelevel.OfCluster(s.cluster) < featurelevel.Fifth {
+		return
+	}
+	isSettledHere := func(v *modelv1.Volume) bool { return bytes.Equal(v.GetNode(), n.GetId()) && !AwaitsRename(v) }
+	if isSettledHere(data) {
+		s.removeVolume(asID(x))
+	}
+	if isSettledHere(named) && s.volume(x) == nil {
+		s.removeVolume(asID(named.GetId()))
+		// The name and the id are free, so there is no conflict.
+		_ = s.putVolume(&modelv1.Volume{Id: x, Name: name, Labels: named.GetLabels(), Node: n.GetId(), Used: true, Moved: true, Found: true, AlsoOn: named.GetAlsoOn()})
 	}
 }
 
@@ -68,36 +85,6 @@ func (s *state) correctLost(n *modelv1.Node, d *modelv1.NodeDescription) {
 			s.correctNode(v, others[0])
 		}
 	}
-}
-
-// correctReplaced corrects the pins of n if restored data has got the name of a pinned volume there after the state had been
-// saved. Only such a restore gives data another name.
-func (s *state) correctReplaced(n *modelv1.Node, d *modelv1.NodeDescription, name string) {
-	v, x := (&Snapshot{state: s}).VolumeByName(name), d.GetVolumes()[name]
-	if v == nil || checkID(KindVolume, x) != nil || featurelevel.OfCluster(s.cluster) < featurelevel.Fifth {
-		return
-	}
-	if hasRenamed(n, d, s.volume(x)) { // the state is from the time of the download
-		s.removeVolume(asID(x))
-	}
-	if hasRenamed(n, d, v) && s.volume(x) == nil {
-		s.removeVolume(asID(v.GetId()))
-		// The name and the id are free, so there is no conflict.
-		_ = s.putVolume(&modelv1.Volume{Id: x, Name: name, Labels: v.GetLabels(), Node: n.GetId(), Used: true, Moved: true, Found: true, AlsoOn: v.GetAlsoOn()})
-	}
-}
-
-// hasRenamed reports whether n is the node of v, which can be nil, and has given its data another name according to d.
-func hasRenamed(n *modelv1.Node, d *modelv1.NodeDescription, v *modelv1.Volume) bool {
-	if !bytes.Equal(v.GetNode(), n.GetId()) || lists(d, v) {
-		return false
-	}
-	for name, x := range d.GetVolumes() {
-		if bytes.Equal(x, v.GetId()) && name != v.GetReplacement().GetSource() { // that name is older than the state
-			return true
-		}
-	}
-	return false
 }
 
 // takeOver moves a pinned volume to n, which has its data, if its node is down or was removed. Only the

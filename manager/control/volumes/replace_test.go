@@ -423,3 +423,19 @@ func TestAnOlderStateFindsTheVolumeThatWasRestoredOnTheSameNode(t *testing.T) {
 		})
 	}
 }
+
+func TestAnOlderStateFindsRestoredDataWithoutTheFormer(t *testing.T) {
+	t.Parallel()
+	for name, place := range map[string]string{"drill": "dev02*", "data": "dev03*"} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.Restore()
+			w.nodes[2] = []*modelv1.NodeVolume{{Name: "drill", Id: num(91).Bytes()}}
+			w.nodes[3] = []*modelv1.NodeVolume{{Name: "data", Id: num(92).Bytes()}}
+			for n := range byte(3) {
+				w.report(3 - n)
+			}
+			w.Create(pinnedService("db", name))
+			w.wantPlaces(place)
+		})
+	}
+}
