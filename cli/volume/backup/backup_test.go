@@ -148,3 +148,13 @@ func TestOnlyARecentDownloadOfTheSameCommandOutlastsANewerBackup(t *testing.T) {
 		}
 	}
 }
+
+func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
+	t.Parallel()
+	r := repository{access: templateLike(nil)}
+	r.access.Container.Mounts = []*modelv1.Mount{volumeMount("db", "db"), {Type: modelv1.MountType_MOUNT_TYPE_TMPFS, Target: backupspec.TempDir}}
+	got := r.template(backupspec.Task{}, nil, []*modelv1.Mount{volumeMount("new", "db")})
+	if len(got.GetContainer().GetMounts()) != 2 || fmt.Sprint(sourcesOf(got)) != "map[db:new]" {
+		t.Errorf("got %v, want the tmpfs and only the new volume", got)
+	}
+}

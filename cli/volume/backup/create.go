@@ -152,7 +152,7 @@ func (r *repository) schedule(ctx context.Context, p policy, volumes []string) e
 // reschedule changes a job. It never takes a volume from it, because nobody would notice the missing backups.
 func (r *repository) reschedule(ctx context.Context, old *controlv1.ServiceView, schedule *modelv1.Schedule, t *modelv1.TaskTemplate) error {
 	for _, m := range old.GetTemplate().GetContainer().GetMounts() {
-		if sourcesOf(t)[m.GetSource()] == "" {
+		if isData(m) && sourcesOf(t)[m.GetSource()] == "" {
 			return refuse(fmt.Sprintf("name it too, or end its backups first: ctl service update --mount-rm %s %s", m.GetTarget(), nameOf(old)),
 				"job %s also saves volume %s", nameOf(old), m.GetSource())
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -55,31 +54,14 @@ func (r *restore) wantedBackup(now time.Time) string {
 	ended := servicemode.LastRun(job.GetService()).GetEndedAt()
 	recent := ended == 0 || now.Sub(time.Unix(0, ended)) < latestLifetime
 	sameCommand := r.backupFlag == "" && r.hasSameNode(job) && job.GetService().GetSpec().GetLabels()[latestLabel] == "true"
-	if sameCommand && recent {
-		return backupspec.TaskOf(job.GetTemplate()).Backup
+	if task := backupspec.TaskOf(job.GetTemplate()); sameCommand && recent && task.Repository == r.location {
+		return task.Backup
 	}
 	return r.backupFlag
 }
 
 func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
 	return slices.Contains(job.GetTemplate().GetPlacement().GetConstraints(), onNode(r.node.GetId()))
-}
-
-// checkFinished removes the job of a complete download whose volume is gone, and returns an error for it. Usually a command was
-// interrupted after its last step, and the data can have changed since.
-func (r *restore) checkFinished(ctx context.Context) error {
-	job := r.earlierJob()
-	run := servicemode.LastCompleted(job.GetService())
-	if run == nil {
-		return nil
-	}
-	resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: sourcesOf(job.GetTemplate())[r.volumes[0]]})
-	if resp.GetVolume().GetPinned() || err != nil && !errdefs.IsNotFound(err) {
-		return err
-	}
-	r.removeJob(ctx, idOf(job))
-	return refuse(`check the result with "ctl volume ls"; to restore once more, repeat the command`, "the restore of backup %.8s has already ended, %s",
-		backupspec.TaskOf(job.GetTemplate()).Backup, formatter.Ago(run.GetEndedAt(), r.api.Streams().Now().UnixNano()))
 }
 
 func (r *restore) newDownload() download {
@@ -95,12 +77,16 @@ func (r *restore) continues(job *controlv1.ServiceView) bool {
 	return backupspec.TaskOf(job.GetTemplate()).Backup == r.backup.ID && r.hasSameNode(job)
 }
 
-// download returns the new volumes when they are complete.
+// download returns the new volumes when they are complete. It trusts no earlier run: a new one keeps the files that are right,
+// and verifies them.
 func (r *restore) download(ctx context.Context) (d download, err error) {
-	complete := false
-	if earlier := r.earlierJob(); r.continues(earlier) {
+	if earlier := r.earlierJob(); r.continues(earlier) && r.hasVolumes(ctx, earlier) {
 		d = download{idOf(earlier), sourcesOf(earlier.GetTemplate())}
-		complete, err = r.resume(ctx, d)
+		r.api.Streams().Info("Continuing with job %s.", nameOf(earlier))
+		err = r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
+			t := r.downloadTemplate(d)
+			v.Service.Spec, v.Template.Secrets, v.Template.Container.Args = r.downloadSpec(), t.GetSecrets(), t.GetContainer().GetArgs()
+		})
 	} else {
 		if earlier != nil {
 			r.discard(ctx, earlier)
@@ -108,7 +94,7 @@ func (r *restore) download(ctx context.Context) (d download, err error) {
 		d = r.newDownload()
 		d.job, _, err = r.createJob(ctx, r.downloadSpec(), r.downloadTemplate(d)) // it would warn that the lost node does not answer
 	}
-	if err != nil || complete {
+	if err != nil {
 		return d, err
 	}
 	_, err = r.awaitRun(ctx, d.job, "restore "+strings.Join(r.volumes, ", "))
@@ -116,19 +102,12 @@ func (r *restore) download(ctx context.Context) (d download, err error) {
 	return d, err
 }
 
-// resume starts another run of a download if the last one has failed.
-func (r *restore) resume(ctx context.Context, d download) (complete bool, err error) {
-	job, err := r.getJob(ctx, d.job)
-	if err != nil {
-		return false, err
-	}
-	r.api.Streams().Info("Continuing with job %s.", nameOf(job))
-	if run := servicemode.LastRun(job.GetService()); run.GetEndedAt() == 0 || run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
-		return run.GetEndedAt() != 0, nil
-	}
-	t := r.downloadTemplate(d)
-	return false, r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
-		v.Template.Secrets, v.Template.Container.Args = t.GetSecrets(), t.GetContainer().GetArgs()
+// hasVolumes reports whether all volumes of a download are still pinned under their names.
+func (r *restore) hasVolumes(ctx context.Context, job *controlv1.ServiceView) bool {
+	sources := sourcesOf(job.GetTemplate())
+	return len(sources) == len(r.volumes) && !slices.ContainsFunc(r.volumes, func(volume string) bool {
+		resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: sources[volume]})
+		return err != nil || !resp.GetVolume().GetPinned()
 	})
 }
 
@@ -154,7 +133,7 @@ func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
 
 // discard removes an unfinished download with its volumes, whose space the next one can need.
 func (r *restore) discard(ctx context.Context, job *controlv1.ServiceView) {
-	r.api.Streams().Info("Removing the unfinished job %s.", nameOf(job))
+	r.api.Streams().Info("Removing the earlier job %s.", nameOf(job))
 	r.removeJob(ctx, idOf(job))
 	for _, volume := range sourcesOf(job.GetTemplate()) {
 		if !strings.Contains(volume, downloadInfix) { // an operator has added the mount

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -33,10 +34,14 @@ func idOf(v *controlv1.ServiceView) string { return formatter.ID(v.GetService().
 func sourcesOf(t *modelv1.TaskTemplate) map[string]string {
 	sources := map[string]string{}
 	for _, m := range t.GetContainer().GetMounts() {
-		sources[path.Base(m.GetTarget())] = m.GetSource()
+		if isData(m) {
+			sources[path.Base(m.GetTarget())] = m.GetSource()
+		}
 	}
 	return sources
 }
+
+func isData(m *modelv1.Mount) bool { return path.Dir(m.GetTarget()) == backupspec.DataDir }
 
 // volumeMount returns the mount of the volume source for the files that a backup has under name.
 func volumeMount(source, name string) *modelv1.Mount {
@@ -52,7 +57,7 @@ func templateLike(base *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 func (r *repository) template(task backupspec.Task, node []byte, mounts []*modelv1.Mount) *modelv1.TaskTemplate {
 	t := templateLike(r.access)
 	task.Repository = r.location
-	t.Container.Args, t.Container.Mounts, t.Placement = task.Args(), mounts, nil
+	t.Container.Args, t.Container.Mounts, t.Placement = task.Args(), append(slices.DeleteFunc(t.GetContainer().GetMounts(), isData), mounts...), nil
 	if node != nil {
 		t.Placement = &modelv1.Placement{Constraints: []string{onNode(node)}}
 	}

@@ -148,7 +148,10 @@ func (r *repository) useJobOf(volume, name string) error {
 func (r *repository) useSecrets(ctx context.Context, password sealed.Secret, login string) error {
 	r.ownSecret = fmt.Sprintf("%s%s-key-%.4x", r.name, jobSuffix, sha256.Sum256(password.Reveal()))
 	r.access = templateLike(r.scheduledJob().GetTemplate())
-	r.access.Secrets = []*modelv1.FileReference{{Name: r.ownSecret, Target: backupspec.PasswordFile}}
+	others := slices.DeleteFunc(r.access.GetSecrets(), func(f *modelv1.FileReference) bool {
+		return f.GetTarget() == backupspec.PasswordFile || f.GetTarget() == backupspec.LoginFile
+	})
+	r.access.Secrets = append([]*modelv1.FileReference{{Name: r.ownSecret, Target: backupspec.PasswordFile}}, others...)
 	if login != "" {
 		r.access.Secrets = append(r.access.Secrets, &modelv1.FileReference{Name: login, Target: backupspec.LoginFile})
 	}

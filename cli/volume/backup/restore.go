@@ -83,9 +83,6 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.findNode(ctx, c.String("to")); err != nil {
 		return err
 	}
-	if err := r.checkFinished(ctx); err != nil {
-		return err
-	}
 	check := r.replacement(r.newDownload())
 	check.DryRun = true
 	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {

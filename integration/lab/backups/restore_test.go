@@ -55,6 +55,8 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
 	s.do("ctl volume restore -f --backup " + first + " db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
+	s.Until(s.manager, "ctl volume ls", "db_restore")
+	s.do("ctl service scale -d $(ctl service ls -q -f name=db_restore)=0") // its run completes without the files
 	s.do("cat /var/lib/skep/volumes/db/_data/note", "third")
 	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") {
 		t.Errorf("the repeated command printed %q, want it to continue", out)
@@ -66,8 +68,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("ctl volume restore --as gone db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
 	s.Until(s.manager, "ctl service ls | grep db_restore", "1/1 completed")
 	s.do("ctl volume unpin $(ctl volume ls -q | grep gone_restore)")
-	s.refused("ctl volume restore --as gone db", "has already ended")
-	s.do("ctl volume restore --as gone db")
+	s.do("ctl volume restore --as gone db", "Removing the earlier job")
 
 	_, err := s.store.Shell(s.Ctx, "for f in $(find "+lab.StoreDir+"/db/data -size +1M); do echo damage | dd of=$f bs=1 seek=999 conv=notrunc; done")
 	s.check(err)
