@@ -45,5 +45,11 @@ func eachFile(ctx context.Context, dir string, visit func(file) error) error {
 func diskSpace(dir string) (free, total int64, err error) {
 	var disk syscall.Statfs_t
 	err = syscall.Statfs(dir, &disk)
-	return int64(disk.Bavail) * int64(disk.Bsize), int64(disk.Blocks) * int64(disk.Bsize), err
+	free, total = usableSpace(&disk)
+	return free, total, err
+}
+
+// usableSpace leaves out the blocks that only root may use, as df and a snapshot do.
+func usableSpace(disk *syscall.Statfs_t) (free, total int64) {
+	return int64(disk.Bavail) * int64(disk.Bsize), int64(disk.Blocks-disk.Bfree+disk.Bavail) * int64(disk.Bsize)
 }

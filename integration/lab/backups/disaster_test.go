@@ -5,6 +5,7 @@ package backups
 import (
 	"testing"
 
+	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -17,7 +18,7 @@ func (s *swarm) loseAllHosts(name string) {
 	h, err := s.Lab.Host(name)
 	s.check(err)
 	s.Hosts[name], s.manager = h, name
-	s.check(h.Boot(s.Ctx), h.StartDaemon(s.Ctx))
+	s.check(h.CreateDisk(diskSize), h.Boot(s.Ctx), h.StartDaemon(s.Ctx))
 	s.Until(name, "ctl info", "Swarm: inactive")
 	s.do("echo " + files + " | base64 -d | tar -xz")
 }
@@ -27,7 +28,7 @@ func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {
 	testenv.Need(t, "restic", "age-keygen")
 	const psql, page = "ctl exec db.1 psql -U postgres -Atc ", "volume-backups"
 	const orders = psql + "'SELECT item FROM orders'"
-	s := newSwarm(t, nil, "dev02")
+	s := newSwarm(t, (*lab.Host).CreateDisk, "dev02")
 	s.check(s.Lab.PushImages(s.Ctx, "postgres"))
 	s.do("ctl volume create --opt pin=true --node dev02 db")
 	s.typed("postgresql", "## Create the database")

@@ -11,7 +11,7 @@ import (
 )
 
 func TestAVolumeOutlivesItsHost(t *testing.T) {
-	s := newSwarm(t, nil, "dev02")
+	s := newSwarm(t, (*lab.Host).CreateDisk, "dev02")
 	s.createNotes("dev02", "")
 	s.do("ctl volume ls --format '{{.Name}} {{.Backup}}'", "db none")
 	if out := s.backUp(s.store.S3); !strings.Contains(out, "The snapshot paused the containers for ") {
@@ -80,7 +80,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 
 func TestAnExclusiveServiceNeedsNoWordAboutItsHost(t *testing.T) {
 	testenv.Long(t)
-	s := newSwarm(t, nil, "dev02")
+	s := newSwarm(t, (*lab.Host).CreateDisk, "dev02")
 	s.createNotes("dev02", "--exclusive")
 	s.typed("volume-backups", "## Back up a volume", storeAt(s.store.AppendOnly), "@hourly=@hourly --keep all")
 	s.check(s.Hosts["dev02"].Unplug())
@@ -114,7 +114,7 @@ ctl exec shop_db.1 sh -c 'echo first >/data/note; chown 100001:70 /data/note /da
 
 func TestTwoCommandsAtOnceDoTheWorkOnce(t *testing.T) {
 	testenv.Long(t)
-	s := newSwarm(t, nil, "dev02")
+	s := newSwarm(t, (*lab.Host).CreateDisk, "dev02")
 	s.createNotes("dev02", "")
 	twice := func(command string) { s.do(command+" & "+command+" & wait", "already exists") }
 	s.do("openssl rand -hex 32 >backup.key; ctl secret create s3 s3.env")

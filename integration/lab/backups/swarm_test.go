@@ -20,6 +20,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+const diskSize = 4 << 30
+
 // A swarm has one manager, on which the commands run in /tmp.
 type swarm struct {
 	*fixture.Stage
@@ -27,15 +29,13 @@ type swarm struct {
 	store   *lab.Store
 }
 
-// newSwarm creates a swarm of the manager dev01 and the workers. createDisk may be nil.
+// newSwarm creates a swarm of the manager dev01 and the workers. Each has its own disk, because a backup needs a tenth of it free.
 func newSwarm(t *testing.T, createDisk func(*lab.Host, int64) error, workers ...string) *swarm {
 	t.Helper()
 	s := &swarm{Stage: fixture.NewHostsWithoutPower(t, append(workers, "dev01")...), manager: "dev01"}
 	s.Ctx, s.Patience = t.Context(), 3*time.Minute
 	for _, h := range s.Hosts {
-		if createDisk != nil {
-			s.check(createDisk(h, 4<<30))
-		}
+		s.check(createDisk(h, diskSize))
 	}
 	s.Boot()
 	var err error
