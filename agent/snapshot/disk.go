@@ -20,7 +20,7 @@ const (
 	filesPerLook = 256
 )
 
-// fileOverhead estimates the bytes that a file takes besides its data.
+// fileOverhead estimates the bytes of metadata for one file.
 const fileOverhead = 8 << 10
 
 // A disk keeps the reserve of the file system with a directory.

@@ -49,7 +49,7 @@ func (h *HighIDs) addEach(value string, step int) {
 	}
 }
 
-// noID is the id of the entries of an access control list that name nobody.
+// noID marks an entry of an access control list without a user or group id.
 const noID = math.MaxUint32
 
 func (h *HighIDs) add(x uint32) {

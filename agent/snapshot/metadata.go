@@ -11,7 +11,7 @@ import (
 // maxAttributes limits the bytes in the extended attributes of one file. With more, the snapshot fails.
 const maxAttributes = 1 << 20
 
-// metadata is all that a snapshot keeps of a file besides its names and its content.
+// metadata has the owner, mode, modification time and extended attributes of a file.
 type metadata struct {
 	user, group, mode uint32 // mode includes the kind
 	modified          unix.Timespec

@@ -123,7 +123,7 @@ func (r *run) do(ctx context.Context, args []string) (err error) {
 	return nil
 }
 
-// initialize creates the repository if err, the error of its listing, says that there is none.
+// initialize creates the repository if err, the error of its listing, is errNoRepository.
 func (r *run) initialize(ctx context.Context, err error) error {
 	if errors.Is(err, errNoRepository) {
 		r.progress.set("creating the repository")

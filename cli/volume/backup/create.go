@@ -149,7 +149,7 @@ func (r *repository) schedule(ctx context.Context, p policy, volumes []string) e
 	return r.startRun(ctx, name, func(*controlv1.ServiceView) {})
 }
 
-// reschedule changes a job. It never takes a volume from it, because nobody would notice the missing backups.
+// reschedule changes a job. It refuses to remove a volume, so that a forgotten argument ends no backups.
 func (r *repository) reschedule(ctx context.Context, old *controlv1.ServiceView, schedule *modelv1.Schedule, t *modelv1.TaskTemplate) error {
 	for _, m := range old.GetTemplate().GetContainer().GetMounts() {
 		if isData(m) && sourcesOf(t)[m.GetSource()] == "" {
