@@ -26,10 +26,12 @@ var roleNeeds = map[modelv1.UserRole][]rpcv1.Need{
 	modelv1.UserRole_USER_ROLE_VIEWER:    {rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_DISCOVER, rpcv1.Need_NEED_VIEW, rpcv1.Need_NEED_LOGS},
 	modelv1.UserRole_USER_ROLE_OPERATOR: {
 		rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_DISCOVER, rpcv1.Need_NEED_VIEW, rpcv1.Need_NEED_LOGS, rpcv1.Need_NEED_OPERATE, rpcv1.Need_NEED_EXEC,
+		rpcv1.Need_NEED_SUPPLY,
 	},
 	modelv1.UserRole_USER_ROLE_ROTATOR: {rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_ROTATE},
 	modelv1.UserRole_USER_ROLE_ADMIN: {
 		rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_DISCOVER, rpcv1.Need_NEED_VIEW, rpcv1.Need_NEED_LOGS, rpcv1.Need_NEED_OPERATE, rpcv1.Need_NEED_EXEC,
+		rpcv1.Need_NEED_SUPPLY,
 		rpcv1.Need_NEED_ROTATE, rpcv1.Need_NEED_ADMIN,
 	},
 }

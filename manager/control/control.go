@@ -129,6 +129,7 @@ type Server struct {
 	*volumeServer
 	*loginServer
 	*explainServer
+	unbuilt
 
 	cfg       Config
 	fetches   *rate.Limiter // see fetchRate

@@ -88,6 +88,8 @@ type Service struct {
 	// DefaultReplicas reports that the files have no number of replicas. That of Spec applies only to a new service.
 	DefaultReplicas bool
 	DependsOn       []Dependency
+	// Canaries is the number of slots that an update changes before its promotion. 0: all.
+	Canaries uint64
 }
 
 // Options contains what a translation needs besides the project. Every function is required.

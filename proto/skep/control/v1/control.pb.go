@@ -3836,8 +3836,11 @@ type UpdateServiceRequest struct {
 	NetworksAdd []*NetworkRef `protobuf:"bytes,10,rep,name=networks_add,json=networksAdd,proto3" json:"networks_add,omitempty"`
 	// See Service.docker_spelling. Empty: the stored one stays.
 	DockerSpelling []byte `protobuf:"bytes,20,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// See Service.canaries. 0: an update with canaries keeps their number, and any other has none. Managers before feature
+	// level 5 ignore the field, so a client must check the level first.
+	Canaries      uint64 `protobuf:"varint,21,opt,name=canaries,proto3" json:"canaries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateServiceRequest) Reset() {
@@ -3945,6 +3948,13 @@ func (x *UpdateServiceRequest) GetDockerSpelling() []byte {
 		return x.DockerSpelling
 	}
 	return nil
+}
+
+func (x *UpdateServiceRequest) GetCanaries() uint64 {
+	if x != nil {
+		return x.Canaries
+	}
+	return 0
 }
 
 type UpdateServiceResponse struct {
@@ -6637,7 +6647,9 @@ type CreateUserRequest struct {
 	// Certificate request, DER. Only its public key is used.
 	Csr []byte `protobuf:"bytes,5,opt,name=csr,proto3" json:"csr,omitempty"`
 	// Roles in teams. With them, role is USER_ROLE_TEAM_OPERATOR if one of them is operator, and else USER_ROLE_TEAM_VIEWER.
-	Grants        []*v1.Grant `protobuf:"bytes,6,rep,name=grants,proto3" json:"grants,omitempty"`
+	Grants []*v1.Grant `protobuf:"bytes,6,rep,name=grants,proto3" json:"grants,omitempty"`
+	// See User.secrets.
+	Secrets       []string `protobuf:"bytes,7,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6710,6 +6722,13 @@ func (x *CreateUserRequest) GetCsr() []byte {
 func (x *CreateUserRequest) GetGrants() []*v1.Grant {
 	if x != nil {
 		return x.Grants
+	}
+	return nil
+}
+
+func (x *CreateUserRequest) GetSecrets() []string {
+	if x != nil {
+		return x.Secrets
 	}
 	return nil
 }
@@ -9229,7 +9248,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9518,7 +9537,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11GetServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"L\n" +
 	"\x12GetServiceResponse\x126\n" +
-	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xdb\x03\n" +
+	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xf7\x03\n" +
 	"\x14UpdateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9533,7 +9552,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"networksRm\x12>\n" +
 	"\fnetworks_add\x18\n" +
 	" \x03(\v2\x1b.skep.control.v1.NetworkRefR\vnetworksAdd\x12'\n" +
-	"\x0fdocker_spelling\x18\x14 \x01(\fR\x0edockerSpelling\"\x88\x01\n" +
+	"\x0fdocker_spelling\x18\x14 \x01(\fR\x0edockerSpelling\x12\x1a\n" +
+	"\bcanaries\x18\x15 \x01(\x04R\bcanaries\"\x88\x01\n" +
 	"\x15UpdateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -9730,7 +9750,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05roots\x18\x04 \x03(\fR\x05roots\x123\n" +
 	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"D\n" +
 	"\rLoginResponse\x123\n" +
-	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\xc5\x01\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\xdf\x01\n" +
 	"\x11CreateUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
@@ -9738,7 +9758,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12\x10\n" +
 	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x10\n" +
 	"\x03csr\x18\x05 \x01(\fR\x03csr\x12,\n" +
-	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\"I\n" +
+	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12\x18\n" +
+	"\asecrets\x18\a \x03(\tR\asecrets\"I\n" +
 	"\x12CreateUserResponse\x123\n" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
 	"\x10ListUsersRequest\x12)\n" +
@@ -9914,7 +9935,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xe0b\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\x94g\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -9952,7 +9973,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"GetService\x12\".skep.control.v1.GetServiceRequest\x1a#.skep.control.v1.GetServiceResponse\"\x1c\xa2\xbb\x18\x18\n" +
 	"\x01\x05\x18\x01(\a2\rsee a serviceH\x01\x12\x7f\n" +
 	"\rUpdateService\x12%.skep.control.v1.UpdateServiceRequest\x1a&.skep.control.v1.UpdateServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
-	"\x01\x05\x10\x01(\x022\x10change a serviceH\x01\x12\x99\x01\n" +
+	"\x01\x05\x10\x01(\x022\x10change a serviceH\x01\x12\x82\x01\n" +
+	"\x0ePromoteService\x12&.skep.control.v1.PromoteServiceRequest\x1a'.skep.control.v1.PromoteServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10promote a canaryH\x01\x12\x92\x01\n" +
+	"\n" +
+	"RunService\x12\".skep.control.v1.RunServiceRequest\x1a#.skep.control.v1.RunServiceResponse\";\xa2\xbb\x187\n" +
+	"\x01\x05\x10\x01(\x062,run a command with the settings of a serviceH\x01\x12\x99\x01\n" +
 	"\x0ePreviewService\x12&.skep.control.v1.PreviewServiceRequest\x1a'.skep.control.v1.PreviewServiceResponse\"6\xa2\xbb\x182\n" +
 	"\x01\x05\x18\x01(\x022'see what a change of a service would doH\x01\x12\x82\x01\n" +
 	"\n" +
@@ -9982,7 +10008,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fUpdateSecret\x12$.skep.control.v1.UpdateSecretRequest\x1a%.skep.control.v1.UpdateSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x10\x01(\x022\x0fchange a secretH\x01\x12{\n" +
 	"\fRotateSecret\x12$.skep.control.v1.RotateSecretRequest\x1a%.skep.control.v1.RotateSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x10\x01(\x022\x0frotate a secretH\x01\x12{\n" +
+	"\x01\x05\x10\x01(\t2\x0frotate a secretH\x01\x12\x97\x01\n" +
+	"\x11GetSecretRotation\x12).skep.control.v1.GetSecretRotationRequest\x1a*.skep.control.v1.GetSecretRotationResponse\"+\xa2\xbb\x18'\n" +
+	"\x01\x05\x18\x01(\t2\x1csee the rotation of a secretH\x01\x12{\n" +
 	"\fRemoveSecret\x12$.skep.control.v1.RemoveSecretRequest\x1a%.skep.control.v1.RemoveSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x10\x01(\x022\x0fremove a secretH\x01\x12{\n" +
 	"\fCreateVolume\x12$.skep.control.v1.CreateVolumeRequest\x1a%.skep.control.v1.CreateVolumeResponse\"\x1e\xa2\xbb\x18\x1a\n" +
@@ -10029,7 +10057,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x18\x01(\a2\n" +
 	"list tasksH\x01\x12q\n" +
 	"\x04Exec\x12\x1c.skep.control.v1.ExecRequest\x1a\x1d.skep.control.v1.ExecResponse\"(\xa2\xbb\x18$\n" +
-	"\x01\x05\x18\x01(\x062\x17run a program in a task@\x01H\x01(\x010\x01\x12z\n" +
+	"\x01\x05\x18\x01(\x062\x17run a program in a task@\x01H\x01(\x010\x01\x12~\n" +
+	"\aForward\x12\x1f.skep.control.v1.ForwardRequest\x1a .skep.control.v1.ForwardResponse\",\xa2\xbb\x18(\n" +
+	"\x01\x05\x18\x01(\x062\x1bconnect to a port of a task@\x01H\x01(\x010\x01\x12z\n" +
 	"\bCopyFrom\x12 .skep.control.v1.CopyFromRequest\x1a!.skep.control.v1.CopyFromResponse\"'\xa2\xbb\x18#\n" +
 	"\x01\x05\x18\x01(\x062\x16copy files from a task@\x01H\x010\x01\x12t\n" +
 	"\x06CopyTo\x12\x1e.skep.control.v1.CopyToRequest\x1a\x1f.skep.control.v1.CopyToResponse\"%\xa2\xbb\x18!\n" +
@@ -10344,85 +10374,93 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*v1.Grant)(nil),                        // 185: skep.model.v1.Grant
 	(*v1.JoinToken)(nil),                    // 186: skep.model.v1.JoinToken
 	(v1.FileKind)(0),                        // 187: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),          // 188: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 189: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 190: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),             // 191: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 192: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 193: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 194: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 195: skep.control.v1.ReplaceVolumesRequest
-	(*UnpinVolumeRequest)(nil),              // 196: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),             // 197: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 198: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 199: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 200: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 201: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 202: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 203: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),                 // 204: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 205: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 206: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 207: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 208: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 209: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 210: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 211: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 212: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 213: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 214: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 215: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 216: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 217: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 218: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 219: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 220: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 221: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 222: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 223: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 224: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 225: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 226: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 227: skep.control.v1.RemoveLoginRuleRequest
-	(*BalanceServicesResponse)(nil),         // 228: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 229: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 230: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),            // 231: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 232: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 233: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 234: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 235: skep.control.v1.ReplaceVolumesResponse
-	(*UnpinVolumeResponse)(nil),             // 236: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),            // 237: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 238: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 239: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 240: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 241: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 242: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 243: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),                // 244: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 245: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 246: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 247: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 248: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 249: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 250: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 251: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 252: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 253: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 254: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 255: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 256: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 257: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 258: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 259: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 260: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 261: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 262: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 263: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 264: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 265: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 266: skep.control.v1.RemoveLoginRuleResponse
+	(*PromoteServiceRequest)(nil),           // 188: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 189: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 190: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 191: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 192: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 193: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 194: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 195: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 196: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 197: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 198: skep.control.v1.ReplaceVolumesRequest
+	(*UnpinVolumeRequest)(nil),              // 199: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),             // 200: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 201: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 202: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 203: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 204: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 205: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 206: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 207: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 208: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 209: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 210: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 211: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 212: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 213: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 214: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 215: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 216: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 217: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 218: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 219: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 220: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 221: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 222: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 223: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 224: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 225: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 226: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 227: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 228: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 229: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 230: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 231: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 232: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 233: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 234: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 235: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 236: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 237: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 238: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 239: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 240: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 241: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 242: skep.control.v1.ReplaceVolumesResponse
+	(*UnpinVolumeResponse)(nil),             // 243: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),            // 244: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 245: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 246: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 247: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 248: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 249: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 250: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 251: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 252: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 253: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 254: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 255: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 256: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 257: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 258: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 259: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 260: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 261: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 262: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 263: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 264: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 265: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 266: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 267: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 268: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 269: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 270: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 271: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 272: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 273: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 274: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10574,194 +10612,202 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	54,  // 146: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
 	56,  // 147: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
 	58,  // 148: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	42,  // 149: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	142, // 150: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	60,  // 151: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	188, // 152: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	189, // 153: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	62,  // 154: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	64,  // 155: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	66,  // 156: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	68,  // 157: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	70,  // 158: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	72,  // 159: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	74,  // 160: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	76,  // 161: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	190, // 162: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	78,  // 163: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	191, // 164: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	32,  // 165: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	192, // 166: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	193, // 167: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	194, // 168: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	195, // 169: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	196, // 170: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	80,  // 171: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	82,  // 172: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	84,  // 173: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	86,  // 174: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	197, // 175: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	88,  // 176: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	90,  // 177: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	198, // 178: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	199, // 179: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	200, // 180: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	201, // 181: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	202, // 182: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	93,  // 183: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	203, // 184: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	204, // 185: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	205, // 186: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	206, // 187: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	207, // 188: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	208, // 189: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	209, // 190: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	95,  // 191: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	210, // 192: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	103, // 193: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	105, // 194: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	107, // 195: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	109, // 196: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	111, // 197: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	113, // 198: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	115, // 199: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	117, // 200: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	119, // 201: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	121, // 202: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	123, // 203: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	125, // 204: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	127, // 205: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	129, // 206: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	97,  // 207: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	131, // 208: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	133, // 209: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	135, // 210: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	137, // 211: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 212: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 213: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 214: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 215: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 216: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	211, // 217: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	212, // 218: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	213, // 219: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	214, // 220: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	215, // 221: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	216, // 222: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	217, // 223: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	218, // 224: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	219, // 225: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	220, // 226: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	221, // 227: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	222, // 228: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	223, // 229: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	224, // 230: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	225, // 231: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	226, // 232: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	227, // 233: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 234: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 235: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 236: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 237: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 238: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 239: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	35,  // 240: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	37,  // 241: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	39,  // 242: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	41,  // 243: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	46,  // 244: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	48,  // 245: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	51,  // 246: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	55,  // 247: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	57,  // 248: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	59,  // 249: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	43,  // 250: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	145, // 251: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	61,  // 252: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	228, // 253: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	229, // 254: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	63,  // 255: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	65,  // 256: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	67,  // 257: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	69,  // 258: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	71,  // 259: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	73,  // 260: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	75,  // 261: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	77,  // 262: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	230, // 263: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	79,  // 264: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	231, // 265: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	33,  // 266: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	232, // 267: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	233, // 268: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	234, // 269: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	235, // 270: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	236, // 271: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	81,  // 272: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	83,  // 273: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	85,  // 274: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	87,  // 275: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	237, // 276: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	89,  // 277: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	91,  // 278: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	238, // 279: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	239, // 280: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	240, // 281: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	241, // 282: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	242, // 283: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	94,  // 284: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	243, // 285: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	244, // 286: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	245, // 287: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	246, // 288: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	247, // 289: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	248, // 290: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	249, // 291: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	96,  // 292: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	250, // 293: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	104, // 294: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	106, // 295: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	108, // 296: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	110, // 297: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	112, // 298: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	114, // 299: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	116, // 300: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	118, // 301: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	120, // 302: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	122, // 303: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	124, // 304: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	126, // 305: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	128, // 306: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	130, // 307: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	99,  // 308: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	132, // 309: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	134, // 310: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 311: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	139, // 312: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 313: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 314: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 315: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 316: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 317: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	251, // 318: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	252, // 319: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	253, // 320: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	254, // 321: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	255, // 322: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	256, // 323: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	257, // 324: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	102, // 325: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	258, // 326: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	259, // 327: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	260, // 328: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	261, // 329: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	262, // 330: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	263, // 331: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	264, // 332: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	265, // 333: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	266, // 334: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	234, // [234:335] is the sub-list for method output_type
-	133, // [133:234] is the sub-list for method input_type
+	188, // 149: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	189, // 150: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	42,  // 151: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	142, // 152: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	60,  // 153: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	190, // 154: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	191, // 155: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	62,  // 156: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	64,  // 157: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	66,  // 158: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	68,  // 159: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	70,  // 160: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	72,  // 161: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	74,  // 162: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	76,  // 163: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	192, // 164: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	193, // 165: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	78,  // 166: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	194, // 167: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	32,  // 168: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	195, // 169: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	196, // 170: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	197, // 171: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	198, // 172: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	199, // 173: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	80,  // 174: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	82,  // 175: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	84,  // 176: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	86,  // 177: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	200, // 178: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	88,  // 179: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	90,  // 180: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	201, // 181: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	202, // 182: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	203, // 183: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	204, // 184: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	205, // 185: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	93,  // 186: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	206, // 187: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	207, // 188: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	208, // 189: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	209, // 190: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	210, // 191: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	211, // 192: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	212, // 193: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	213, // 194: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	95,  // 195: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	214, // 196: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	103, // 197: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	105, // 198: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	107, // 199: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	109, // 200: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	111, // 201: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	113, // 202: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	115, // 203: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	117, // 204: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	119, // 205: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	121, // 206: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	123, // 207: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	125, // 208: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	127, // 209: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	129, // 210: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	97,  // 211: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	131, // 212: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	133, // 213: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	135, // 214: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	137, // 215: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 216: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 217: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 218: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 219: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 220: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	215, // 221: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	216, // 222: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	217, // 223: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	218, // 224: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	219, // 225: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	220, // 226: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	221, // 227: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	222, // 228: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	223, // 229: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	224, // 230: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	225, // 231: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	226, // 232: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	227, // 233: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	228, // 234: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	229, // 235: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	230, // 236: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	231, // 237: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 238: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 239: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 240: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 241: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 242: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 243: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	35,  // 244: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	37,  // 245: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	39,  // 246: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	41,  // 247: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	46,  // 248: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	48,  // 249: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	51,  // 250: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	55,  // 251: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	57,  // 252: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	59,  // 253: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	232, // 254: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	233, // 255: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	43,  // 256: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	145, // 257: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	61,  // 258: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	234, // 259: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	235, // 260: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	63,  // 261: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	65,  // 262: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	67,  // 263: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	69,  // 264: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	71,  // 265: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	73,  // 266: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	75,  // 267: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	77,  // 268: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	236, // 269: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	237, // 270: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	79,  // 271: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	238, // 272: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	33,  // 273: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	239, // 274: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	240, // 275: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	241, // 276: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	242, // 277: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	243, // 278: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	81,  // 279: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	83,  // 280: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	85,  // 281: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	87,  // 282: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	244, // 283: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	89,  // 284: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	91,  // 285: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	245, // 286: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	246, // 287: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	247, // 288: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	248, // 289: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	249, // 290: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	94,  // 291: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	250, // 292: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	251, // 293: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	252, // 294: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	253, // 295: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	254, // 296: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	255, // 297: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	256, // 298: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	257, // 299: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	96,  // 300: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	258, // 301: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	104, // 302: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	106, // 303: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	108, // 304: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	110, // 305: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	112, // 306: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	114, // 307: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	116, // 308: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	118, // 309: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	120, // 310: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	122, // 311: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	124, // 312: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	126, // 313: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	128, // 314: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	130, // 315: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	99,  // 316: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	132, // 317: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	134, // 318: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 319: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	139, // 320: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 321: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 322: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 323: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 324: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 325: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	259, // 326: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	260, // 327: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	261, // 328: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	262, // 329: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	263, // 330: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	264, // 331: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	265, // 332: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	102, // 333: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	266, // 334: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	267, // 335: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	268, // 336: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	269, // 337: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	270, // 338: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	271, // 339: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	272, // 340: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	273, // 341: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	274, // 342: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	238, // [238:343] is the sub-list for method output_type
+	133, // [133:238] is the sub-list for method input_type
 	133, // [133:133] is the sub-list for extension type_name
 	133, // [133:133] is the sub-list for extension extendee
 	0,   // [0:133] is the sub-list for field type_name
@@ -10773,13 +10819,16 @@ func file_skep_control_v1_control_proto_init() {
 		return
 	}
 	file_skep_control_v1_balance_proto_init()
+	file_skep_control_v1_canary_proto_init()
 	file_skep_control_v1_copy_proto_init()
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
+	file_skep_control_v1_forward_proto_init()
 	file_skep_control_v1_image_proto_init()
 	file_skep_control_v1_image_trust_proto_init()
 	file_skep_control_v1_login_proto_init()
 	file_skep_control_v1_logs_proto_init()
+	file_skep_control_v1_one_off_proto_init()
 	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
 	file_skep_control_v1_service_identity_proto_init()

@@ -43,6 +43,8 @@ const (
 	Control_ListServices_FullMethodName            = "/skep.control.v1.Control/ListServices"
 	Control_GetService_FullMethodName              = "/skep.control.v1.Control/GetService"
 	Control_UpdateService_FullMethodName           = "/skep.control.v1.Control/UpdateService"
+	Control_PromoteService_FullMethodName          = "/skep.control.v1.Control/PromoteService"
+	Control_RunService_FullMethodName              = "/skep.control.v1.Control/RunService"
 	Control_PreviewService_FullMethodName          = "/skep.control.v1.Control/PreviewService"
 	Control_TryChanges_FullMethodName              = "/skep.control.v1.Control/TryChanges"
 	Control_RemoveService_FullMethodName           = "/skep.control.v1.Control/RemoveService"
@@ -57,6 +59,7 @@ const (
 	Control_GetSecret_FullMethodName               = "/skep.control.v1.Control/GetSecret"
 	Control_UpdateSecret_FullMethodName            = "/skep.control.v1.Control/UpdateSecret"
 	Control_RotateSecret_FullMethodName            = "/skep.control.v1.Control/RotateSecret"
+	Control_GetSecretRotation_FullMethodName       = "/skep.control.v1.Control/GetSecretRotation"
 	Control_RemoveSecret_FullMethodName            = "/skep.control.v1.Control/RemoveSecret"
 	Control_CreateVolume_FullMethodName            = "/skep.control.v1.Control/CreateVolume"
 	Control_ListVolumes_FullMethodName             = "/skep.control.v1.Control/ListVolumes"
@@ -79,6 +82,7 @@ const (
 	Control_CheckSwarm_FullMethodName              = "/skep.control.v1.Control/CheckSwarm"
 	Control_ListTasks_FullMethodName               = "/skep.control.v1.Control/ListTasks"
 	Control_Exec_FullMethodName                    = "/skep.control.v1.Control/Exec"
+	Control_Forward_FullMethodName                 = "/skep.control.v1.Control/Forward"
 	Control_CopyFrom_FullMethodName                = "/skep.control.v1.Control/CopyFrom"
 	Control_CopyTo_FullMethodName                  = "/skep.control.v1.Control/CopyTo"
 	Control_LoadImage_FullMethodName               = "/skep.control.v1.Control/LoadImage"
@@ -157,6 +161,10 @@ type ControlClient interface {
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
 	GetService(ctx context.Context, in *GetServiceRequest, opts ...grpc.CallOption) (*GetServiceResponse, error)
 	UpdateService(ctx context.Context, in *UpdateServiceRequest, opts ...grpc.CallOption) (*UpdateServiceResponse, error)
+	// Gives the revision of the canaries to all slots, or to more of them.
+	PromoteService(ctx context.Context, in *PromoteServiceRequest, opts ...grpc.CallOption) (*PromoteServiceResponse, error)
+	// Creates a one-off job: it runs one command, at most once, with the settings of a service.
+	RunService(ctx context.Context, in *RunServiceRequest, opts ...grpc.CallOption) (*RunServiceResponse, error)
 	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
 	// manager would ignore a field such as dry_run and make the change.
 	PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error)
@@ -187,6 +195,8 @@ type ControlClient interface {
 	// Replaces the data of a secret by a next version under the same name. The services that use it get
 	// the next version by rolling updates. If one of them fails, all return to the present version.
 	RotateSecret(ctx context.Context, in *RotateSecretRequest, opts ...grpc.CallOption) (*RotateSecretResponse, error)
+	// Returns the state of the rotation of a secret.
+	GetSecretRotation(ctx context.Context, in *GetSecretRotationRequest, opts ...grpc.CallOption) (*GetSecretRotationResponse, error)
 	// Removes a secret that no service uses. Its name is free at once.
 	RemoveSecret(ctx context.Context, in *RemoveSecretRequest, opts ...grpc.CallOption) (*RemoveSecretResponse, error)
 	// Creates a volume on a node.
@@ -231,6 +241,8 @@ type ControlClient interface {
 	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksResponse, error)
 	// Runs a program in the container of a running task. The program ends with the stream.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecRequest, ExecResponse], error)
+	// Carries one TCP connection to a port of a running task.
+	Forward(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardRequest, ForwardResponse], error)
 	// Returns a file or directory of a running task.
 	CopyFrom(ctx context.Context, in *CopyFromRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFromResponse], error)
 	// Writes a file or directory into the container of a running task.
@@ -497,6 +509,26 @@ func (c *controlClient) UpdateService(ctx context.Context, in *UpdateServiceRequ
 	return out, nil
 }
 
+func (c *controlClient) PromoteService(ctx context.Context, in *PromoteServiceRequest, opts ...grpc.CallOption) (*PromoteServiceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PromoteServiceResponse)
+	err := c.cc.Invoke(ctx, Control_PromoteService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RunService(ctx context.Context, in *RunServiceRequest, opts ...grpc.CallOption) (*RunServiceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RunServiceResponse)
+	err := c.cc.Invoke(ctx, Control_RunService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlClient) PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PreviewServiceResponse)
@@ -631,6 +663,16 @@ func (c *controlClient) RotateSecret(ctx context.Context, in *RotateSecretReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RotateSecretResponse)
 	err := c.cc.Invoke(ctx, Control_RotateSecret_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) GetSecretRotation(ctx context.Context, in *GetSecretRotationRequest, opts ...grpc.CallOption) (*GetSecretRotationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetSecretRotationResponse)
+	err := c.cc.Invoke(ctx, Control_GetSecretRotation_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -860,9 +902,22 @@ func (c *controlClient) Exec(ctx context.Context, opts ...grpc.CallOption) (grpc
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_ExecClient = grpc.BidiStreamingClient[ExecRequest, ExecResponse]
 
+func (c *controlClient) Forward(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ForwardRequest, ForwardResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[1], Control_Forward_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ForwardRequest, ForwardResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_ForwardClient = grpc.BidiStreamingClient[ForwardRequest, ForwardResponse]
+
 func (c *controlClient) CopyFrom(ctx context.Context, in *CopyFromRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFromResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[1], Control_CopyFrom_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[2], Control_CopyFrom_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -881,7 +936,7 @@ type Control_CopyFromClient = grpc.ServerStreamingClient[CopyFromResponse]
 
 func (c *controlClient) CopyTo(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CopyToRequest, CopyToResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[2], Control_CopyTo_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[3], Control_CopyTo_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -894,7 +949,7 @@ type Control_CopyToClient = grpc.BidiStreamingClient[CopyToRequest, CopyToRespon
 
 func (c *controlClient) LoadImage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadImageRequest, LoadImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[3], Control_LoadImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[4], Control_LoadImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -907,7 +962,7 @@ type Control_LoadImageClient = grpc.BidiStreamingClient[LoadImageRequest, LoadIm
 
 func (c *controlClient) ReadNodeReport(ctx context.Context, in *ReadNodeReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadNodeReportResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[4], Control_ReadNodeReport_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[5], Control_ReadNodeReport_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -936,7 +991,7 @@ func (c *controlClient) ListProcesses(ctx context.Context, in *ListProcessesRequ
 
 func (c *controlClient) WatchStats(ctx context.Context, in *WatchStatsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchStatsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[5], Control_WatchStats_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[6], Control_WatchStats_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -955,7 +1010,7 @@ type Control_WatchStatsClient = grpc.ServerStreamingClient[WatchStatsResponse]
 
 func (c *controlClient) WatchService(ctx context.Context, in *WatchServiceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchServiceResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[6], Control_WatchService_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[7], Control_WatchService_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -974,7 +1029,7 @@ type Control_WatchServiceClient = grpc.ServerStreamingClient[WatchServiceRespons
 
 func (c *controlClient) ReadServiceLogs(ctx context.Context, in *ReadServiceLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadServiceLogsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[7], Control_ReadServiceLogs_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_ReadServiceLogs_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1133,7 +1188,7 @@ func (c *controlClient) RejectNode(ctx context.Context, in *RejectNodeRequest, o
 
 func (c *controlClient) WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_WatchEvents_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_WatchEvents_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1182,7 +1237,7 @@ func (c *controlClient) ReserveUnlockKey(ctx context.Context, in *ReserveUnlockK
 
 func (c *controlClient) ReadAudit(ctx context.Context, in *ReadAuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadAuditResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_ReadAudit_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[10], Control_ReadAudit_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1241,7 +1296,7 @@ func (c *controlClient) CondemnNode(ctx context.Context, in *CondemnNodeRequest,
 
 func (c *controlClient) WatchRoot(ctx context.Context, in *WatchRootRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchRootResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[10], Control_WatchRoot_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[11], Control_WatchRoot_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1455,6 +1510,10 @@ type ControlServer interface {
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
 	GetService(context.Context, *GetServiceRequest) (*GetServiceResponse, error)
 	UpdateService(context.Context, *UpdateServiceRequest) (*UpdateServiceResponse, error)
+	// Gives the revision of the canaries to all slots, or to more of them.
+	PromoteService(context.Context, *PromoteServiceRequest) (*PromoteServiceResponse, error)
+	// Creates a one-off job: it runs one command, at most once, with the settings of a service.
+	RunService(context.Context, *RunServiceRequest) (*RunServiceResponse, error)
 	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
 	// manager would ignore a field such as dry_run and make the change.
 	PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error)
@@ -1485,6 +1544,8 @@ type ControlServer interface {
 	// Replaces the data of a secret by a next version under the same name. The services that use it get
 	// the next version by rolling updates. If one of them fails, all return to the present version.
 	RotateSecret(context.Context, *RotateSecretRequest) (*RotateSecretResponse, error)
+	// Returns the state of the rotation of a secret.
+	GetSecretRotation(context.Context, *GetSecretRotationRequest) (*GetSecretRotationResponse, error)
 	// Removes a secret that no service uses. Its name is free at once.
 	RemoveSecret(context.Context, *RemoveSecretRequest) (*RemoveSecretResponse, error)
 	// Creates a volume on a node.
@@ -1529,6 +1590,8 @@ type ControlServer interface {
 	ListTasks(context.Context, *ListTasksRequest) (*ListTasksResponse, error)
 	// Runs a program in the container of a running task. The program ends with the stream.
 	Exec(grpc.BidiStreamingServer[ExecRequest, ExecResponse]) error
+	// Carries one TCP connection to a port of a running task.
+	Forward(grpc.BidiStreamingServer[ForwardRequest, ForwardResponse]) error
 	// Returns a file or directory of a running task.
 	CopyFrom(*CopyFromRequest, grpc.ServerStreamingServer[CopyFromResponse]) error
 	// Writes a file or directory into the container of a running task.
@@ -1683,6 +1746,12 @@ func (UnimplementedControlServer) GetService(context.Context, *GetServiceRequest
 func (UnimplementedControlServer) UpdateService(context.Context, *UpdateServiceRequest) (*UpdateServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateService not implemented")
 }
+func (UnimplementedControlServer) PromoteService(context.Context, *PromoteServiceRequest) (*PromoteServiceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PromoteService not implemented")
+}
+func (UnimplementedControlServer) RunService(context.Context, *RunServiceRequest) (*RunServiceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RunService not implemented")
+}
 func (UnimplementedControlServer) PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PreviewService not implemented")
 }
@@ -1724,6 +1793,9 @@ func (UnimplementedControlServer) UpdateSecret(context.Context, *UpdateSecretReq
 }
 func (UnimplementedControlServer) RotateSecret(context.Context, *RotateSecretRequest) (*RotateSecretResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RotateSecret not implemented")
+}
+func (UnimplementedControlServer) GetSecretRotation(context.Context, *GetSecretRotationRequest) (*GetSecretRotationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetSecretRotation not implemented")
 }
 func (UnimplementedControlServer) RemoveSecret(context.Context, *RemoveSecretRequest) (*RemoveSecretResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveSecret not implemented")
@@ -1790,6 +1862,9 @@ func (UnimplementedControlServer) ListTasks(context.Context, *ListTasksRequest) 
 }
 func (UnimplementedControlServer) Exec(grpc.BidiStreamingServer[ExecRequest, ExecResponse]) error {
 	return status.Error(codes.Unimplemented, "method Exec not implemented")
+}
+func (UnimplementedControlServer) Forward(grpc.BidiStreamingServer[ForwardRequest, ForwardResponse]) error {
+	return status.Error(codes.Unimplemented, "method Forward not implemented")
 }
 func (UnimplementedControlServer) CopyFrom(*CopyFromRequest, grpc.ServerStreamingServer[CopyFromResponse]) error {
 	return status.Error(codes.Unimplemented, "method CopyFrom not implemented")
@@ -2247,6 +2322,42 @@ func _Control_UpdateService_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Control_PromoteService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PromoteServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).PromoteService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_PromoteService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).PromoteService(ctx, req.(*PromoteServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RunService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RunServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RunService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RunService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RunService(ctx, req.(*RunServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Control_PreviewService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PreviewServiceRequest)
 	if err := dec(in); err != nil {
@@ -2495,6 +2606,24 @@ func _Control_RotateSecret_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).RotateSecret(ctx, req.(*RotateSecretRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_GetSecretRotation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetSecretRotationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetSecretRotation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetSecretRotation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetSecretRotation(ctx, req.(*GetSecretRotationRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2883,6 +3012,13 @@ func _Control_Exec_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_ExecServer = grpc.BidiStreamingServer[ExecRequest, ExecResponse]
+
+func _Control_Forward_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ControlServer).Forward(&grpc.GenericServerStream[ForwardRequest, ForwardResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_ForwardServer = grpc.BidiStreamingServer[ForwardRequest, ForwardResponse]
 
 func _Control_CopyFrom_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(CopyFromRequest)
@@ -3760,6 +3896,14 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Control_UpdateService_Handler,
 		},
 		{
+			MethodName: "PromoteService",
+			Handler:    _Control_PromoteService_Handler,
+		},
+		{
+			MethodName: "RunService",
+			Handler:    _Control_RunService_Handler,
+		},
+		{
 			MethodName: "PreviewService",
 			Handler:    _Control_PreviewService_Handler,
 		},
@@ -3814,6 +3958,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RotateSecret",
 			Handler:    _Control_RotateSecret_Handler,
+		},
+		{
+			MethodName: "GetSecretRotation",
+			Handler:    _Control_GetSecretRotation_Handler,
 		},
 		{
 			MethodName: "RemoveSecret",
@@ -4060,6 +4208,12 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Exec",
 			Handler:       _Control_Exec_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Forward",
+			Handler:       _Control_Forward_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

@@ -124,7 +124,10 @@ type ExecStart struct {
 	Terminal bool          `protobuf:"varint,7,opt,name=terminal,proto3" json:"terminal,omitempty"`
 	Size     *TerminalSize `protobuf:"bytes,8,opt,name=size,proto3" json:"size,omitempty"`
 	// The process continues without the client, and its output is lost.
-	Detach        bool `protobuf:"varint,9,opt,name=detach,proto3" json:"detach,omitempty"`
+	Detach bool `protobuf:"varint,9,opt,name=detach,proto3" json:"detach,omitempty"`
+	// In place of command: start the entrypoint and arguments of an interactive one-off task. The agent does that at most once,
+	// and the task ends with the program.
+	TaskCommand   bool `protobuf:"varint,10,opt,name=task_command,json=taskCommand,proto3" json:"task_command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +221,13 @@ func (x *ExecStart) GetSize() *TerminalSize {
 func (x *ExecStart) GetDetach() bool {
 	if x != nil {
 		return x.Detach
+	}
+	return false
+}
+
+func (x *ExecStart) GetTaskCommand() bool {
+	if x != nil {
+		return x.TaskCommand
 	}
 	return false
 }
@@ -419,7 +429,7 @@ const file_skep_control_v1_exec_proto_rawDesc = "" +
 	"\x05stdin\x18\x02 \x01(\fR\x05stdin\x12!\n" +
 	"\fstdin_closed\x18\x03 \x01(\bR\vstdinClosed\x125\n" +
 	"\x06resize\x18\x04 \x01(\v2\x1d.skep.control.v1.TerminalSizeR\x06resize\x12\x16\n" +
-	"\x06signal\x18\x05 \x01(\rR\x06signal\"\xec\x01\n" +
+	"\x06signal\x18\x05 \x01(\rR\x06signal\"\x8f\x02\n" +
 	"\tExecStart\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -429,7 +439,9 @@ const file_skep_control_v1_exec_proto_rawDesc = "" +
 	"\x05stdin\x18\x06 \x01(\bR\x05stdin\x12\x1a\n" +
 	"\bterminal\x18\a \x01(\bR\bterminal\x121\n" +
 	"\x04size\x18\b \x01(\v2\x1d.skep.control.v1.TerminalSizeR\x04size\x12\x16\n" +
-	"\x06detach\x18\t \x01(\bR\x06detach\"<\n" +
+	"\x06detach\x18\t \x01(\bR\x06detach\x12!\n" +
+	"\ftask_command\x18\n" +
+	" \x01(\bR\vtaskCommand\"<\n" +
 	"\fTerminalSize\x12\x14\n" +
 	"\x05width\x18\x01 \x01(\rR\x05width\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\"\xac\x01\n" +

@@ -7,6 +7,7 @@
 package controlv1
 
 import (
+	v1 "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -26,7 +27,9 @@ type RotateSecretRequest struct {
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Ref       string                 `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`
 	// As in CreateSecretRequest.
-	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	// Start no rotation if the newest version has this data. Managers before feature level 5 can ignore it.
+	IfChanged     bool `protobuf:"varint,4,opt,name=if_changed,json=ifChanged,proto3" json:"if_changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,12 +85,21 @@ func (x *RotateSecretRequest) GetData() []byte {
 	return nil
 }
 
+func (x *RotateSecretRequest) GetIfChanged() bool {
+	if x != nil {
+		return x.IfChanged
+	}
+	return false
+}
+
 type RotateSecretResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the next version.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The services that get the next version.
-	Users         []*FileUser `protobuf:"bytes,2,rep,name=users,proto3" json:"users,omitempty"`
+	// The services that get the next version. Empty for a supplier.
+	Users []*FileUser `protobuf:"bytes,2,rep,name=users,proto3" json:"users,omitempty"`
+	// With if_changed: the version id had the data already. Its rotation can be in progress.
+	Unchanged     bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -136,6 +148,120 @@ func (x *RotateSecretResponse) GetUsers() []*FileUser {
 	return nil
 }
 
+func (x *RotateSecretResponse) GetUnchanged() bool {
+	if x != nil {
+		return x.Unchanged
+	}
+	return false
+}
+
+type GetSecretRotationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSecretRotationRequest) Reset() {
+	*x = GetSecretRotationRequest{}
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSecretRotationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSecretRotationRequest) ProtoMessage() {}
+
+func (x *GetSecretRotationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSecretRotationRequest.ProtoReflect.Descriptor instead.
+func (*GetSecretRotationRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetSecretRotationRequest) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+type GetSecretRotationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the version that has the name.
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Its rotation, in progress or failed. For a supplier, it names no service and no user. Absent: there is none.
+	Rotation *v1.FileRotation `protobuf:"bytes,2,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	// The caller may read nothing else about the secret and its services.
+	OnlySupplies  bool `protobuf:"varint,3,opt,name=only_supplies,json=onlySupplies,proto3" json:"only_supplies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSecretRotationResponse) Reset() {
+	*x = GetSecretRotationResponse{}
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSecretRotationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSecretRotationResponse) ProtoMessage() {}
+
+func (x *GetSecretRotationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSecretRotationResponse.ProtoReflect.Descriptor instead.
+func (*GetSecretRotationResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GetSecretRotationResponse) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *GetSecretRotationResponse) GetRotation() *v1.FileRotation {
+	if x != nil {
+		return x.Rotation
+	}
+	return nil
+}
+
+func (x *GetSecretRotationResponse) GetOnlySupplies() bool {
+	if x != nil {
+		return x.OnlySupplies
+	}
+	return false
+}
+
 type RotateConfigRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -148,7 +274,7 @@ type RotateConfigRequest struct {
 
 func (x *RotateConfigRequest) Reset() {
 	*x = RotateConfigRequest{}
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[2]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -160,7 +286,7 @@ func (x *RotateConfigRequest) String() string {
 func (*RotateConfigRequest) ProtoMessage() {}
 
 func (x *RotateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[2]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -173,7 +299,7 @@ func (x *RotateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateConfigRequest.ProtoReflect.Descriptor instead.
 func (*RotateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{2}
+	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RotateConfigRequest) GetRequestId() []byte {
@@ -208,7 +334,7 @@ type RotateConfigResponse struct {
 
 func (x *RotateConfigResponse) Reset() {
 	*x = RotateConfigResponse{}
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[3]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -220,7 +346,7 @@ func (x *RotateConfigResponse) String() string {
 func (*RotateConfigResponse) ProtoMessage() {}
 
 func (x *RotateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[3]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -233,7 +359,7 @@ func (x *RotateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateConfigResponse.ProtoReflect.Descriptor instead.
 func (*RotateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{3}
+	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RotateConfigResponse) GetId() []byte {
@@ -267,7 +393,7 @@ type FileUser struct {
 
 func (x *FileUser) Reset() {
 	*x = FileUser{}
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[4]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +405,7 @@ func (x *FileUser) String() string {
 func (*FileUser) ProtoMessage() {}
 
 func (x *FileUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_rotation_proto_msgTypes[4]
+	mi := &file_skep_control_v1_rotation_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +418,7 @@ func (x *FileUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileUser.ProtoReflect.Descriptor instead.
 func (*FileUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{4}
+	return file_skep_control_v1_rotation_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *FileUser) GetFile() []byte {
@@ -327,15 +453,24 @@ var File_skep_control_v1_rotation_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_rotation_proto_rawDesc = "" +
 	"\n" +
-	"\x1eskep/control/v1/rotation.proto\x12\x0fskep.control.v1\"Z\n" +
+	"\x1eskep/control/v1/rotation.proto\x12\x0fskep.control.v1\x1a\x1cskep/model/v1/rotation.proto\"y\n" +
 	"\x13RotateSecretRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"W\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1d\n" +
+	"\n" +
+	"if_changed\x18\x04 \x01(\bR\tifChanged\"u\n" +
 	"\x14RotateSecretResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12/\n" +
-	"\x05users\x18\x02 \x03(\v2\x19.skep.control.v1.FileUserR\x05users\"Z\n" +
+	"\x05users\x18\x02 \x03(\v2\x19.skep.control.v1.FileUserR\x05users\x12\x1c\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\",\n" +
+	"\x18GetSecretRotationRequest\x12\x10\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\"\x89\x01\n" +
+	"\x19GetSecretRotationResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x127\n" +
+	"\brotation\x18\x02 \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\x12#\n" +
+	"\ronly_supplies\x18\x03 \x01(\bR\fonlySupplies\"Z\n" +
 	"\x13RotateConfigRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -362,22 +497,26 @@ func file_skep_control_v1_rotation_proto_rawDescGZIP() []byte {
 	return file_skep_control_v1_rotation_proto_rawDescData
 }
 
-var file_skep_control_v1_rotation_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_skep_control_v1_rotation_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_skep_control_v1_rotation_proto_goTypes = []any{
-	(*RotateSecretRequest)(nil),  // 0: skep.control.v1.RotateSecretRequest
-	(*RotateSecretResponse)(nil), // 1: skep.control.v1.RotateSecretResponse
-	(*RotateConfigRequest)(nil),  // 2: skep.control.v1.RotateConfigRequest
-	(*RotateConfigResponse)(nil), // 3: skep.control.v1.RotateConfigResponse
-	(*FileUser)(nil),             // 4: skep.control.v1.FileUser
+	(*RotateSecretRequest)(nil),       // 0: skep.control.v1.RotateSecretRequest
+	(*RotateSecretResponse)(nil),      // 1: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationRequest)(nil),  // 2: skep.control.v1.GetSecretRotationRequest
+	(*GetSecretRotationResponse)(nil), // 3: skep.control.v1.GetSecretRotationResponse
+	(*RotateConfigRequest)(nil),       // 4: skep.control.v1.RotateConfigRequest
+	(*RotateConfigResponse)(nil),      // 5: skep.control.v1.RotateConfigResponse
+	(*FileUser)(nil),                  // 6: skep.control.v1.FileUser
+	(*v1.FileRotation)(nil),           // 7: skep.model.v1.FileRotation
 }
 var file_skep_control_v1_rotation_proto_depIdxs = []int32{
-	4, // 0: skep.control.v1.RotateSecretResponse.users:type_name -> skep.control.v1.FileUser
-	4, // 1: skep.control.v1.RotateConfigResponse.users:type_name -> skep.control.v1.FileUser
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 0: skep.control.v1.RotateSecretResponse.users:type_name -> skep.control.v1.FileUser
+	7, // 1: skep.control.v1.GetSecretRotationResponse.rotation:type_name -> skep.model.v1.FileRotation
+	6, // 2: skep.control.v1.RotateConfigResponse.users:type_name -> skep.control.v1.FileUser
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_rotation_proto_init() }
@@ -391,7 +530,7 @@ func file_skep_control_v1_rotation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_rotation_proto_rawDesc), len(file_skep_control_v1_rotation_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

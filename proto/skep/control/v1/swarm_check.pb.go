@@ -74,7 +74,10 @@ func (Severity) EnumDescriptor() ([]byte, []int) {
 }
 
 type CheckSwarmRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The advisory checks to run: "volume-backups", "node-loss". They run only on request, because their weaknesses can be
+	// unavoidable, and older clients fail for any weakness. Unknown names are ignored.
+	Advisory      []string `protobuf:"bytes,1,rep,name=advisory,proto3" json:"advisory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -107,6 +110,13 @@ func (x *CheckSwarmRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use CheckSwarmRequest.ProtoReflect.Descriptor instead.
 func (*CheckSwarmRequest) Descriptor() ([]byte, []int) {
 	return file_skep_control_v1_swarm_check_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CheckSwarmRequest) GetAdvisory() []string {
+	if x != nil {
+		return x.Advisory
+	}
+	return nil
 }
 
 type CheckSwarmResponse struct {
@@ -304,8 +314,9 @@ var File_skep_control_v1_swarm_check_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_swarm_check_proto_rawDesc = "" +
 	"\n" +
-	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\"\x13\n" +
-	"\x11CheckSwarmRequest\"I\n" +
+	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\"/\n" +
+	"\x11CheckSwarmRequest\x12\x1a\n" +
+	"\badvisory\x18\x01 \x03(\tR\badvisory\"I\n" +
 	"\x12CheckSwarmResponse\x123\n" +
 	"\x06checks\x18\x01 \x03(\v2\x1b.skep.control.v1.SwarmCheckR\x06checks\"\xc0\x01\n" +
 	"\n" +

@@ -71,6 +71,8 @@ const (
 	StreamKind_STREAM_KIND_PROBE_ADDRESS StreamKind = 19
 	// RenameVolumeRequest, answered by one RenameVolumeResponse.
 	StreamKind_STREAM_KIND_RENAME_VOLUME StreamKind = 20
+	// skep.control.v1.ForwardStart, then ForwardRequest, answered by ForwardResponse.
+	StreamKind_STREAM_KIND_FORWARD StreamKind = 21
 )
 
 // Enum value maps for StreamKind.
@@ -97,6 +99,7 @@ var (
 		18: "STREAM_KIND_MEASURE_DISK",
 		19: "STREAM_KIND_PROBE_ADDRESS",
 		20: "STREAM_KIND_RENAME_VOLUME",
+		21: "STREAM_KIND_FORWARD",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -120,6 +123,7 @@ var (
 		"STREAM_KIND_MEASURE_DISK":      18,
 		"STREAM_KIND_PROBE_ADDRESS":     19,
 		"STREAM_KIND_RENAME_VOLUME":     20,
+		"STREAM_KIND_FORWARD":           21,
 	}
 )
 
@@ -2349,7 +2353,9 @@ type Template struct {
 	// credentials, or the node no longer has to pull the image.
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,6,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// As in skep.model.v1.ServiceSpec.
-	Exclusive     bool `protobuf:"varint,7,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Exclusive bool `protobuf:"varint,7,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// As in skep.model.v1.Service.
+	OneOff        *v1.OneOff `protobuf:"bytes,8,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2431,6 +2437,13 @@ func (x *Template) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *Template) GetOneOff() *v1.OneOff {
+	if x != nil {
+		return x.OneOff
+	}
+	return nil
 }
 
 // RelayRequest is a message from a manager to the leader. The first message contains
@@ -2900,7 +2913,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -3085,7 +3098,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x04team\x18\t \x01(\v2\x17.skep.model.v1.TeamSpecR\x04team\x12\x1d\n" +
 	"\n" +
 	"stop_grace\x18\n" +
-	" \x01(\x03R\tstopGrace\"\x94\x03\n" +
+	" \x01(\x03R\tstopGrace\"\xc4\x03\n" +
 	"\bTemplate\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -3093,7 +3106,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x0eservice_labels\x18\x04 \x03(\v2-.skep.dispatch.v1.Template.ServiceLabelsEntryR\rserviceLabels\x127\n" +
 	"\btemplate\x18\x05 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12@\n" +
 	"\rregistry_auth\x18\x06 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12\x1c\n" +
-	"\texclusive\x18\a \x01(\bR\texclusive\x1a@\n" +
+	"\texclusive\x18\a \x01(\bR\texclusive\x12.\n" +
+	"\aone_off\x18\b \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x1a@\n" +
 	"\x12ServiceLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf7\x01\n" +
@@ -3136,7 +3150,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xe9\x04\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x82\x05\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3160,7 +3174,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11\x12\x1c\n" +
 	"\x18STREAM_KIND_MEASURE_DISK\x10\x12\x12\x1d\n" +
 	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13\x12\x1d\n" +
-	"\x19STREAM_KIND_RENAME_VOLUME\x10\x14*\x8b\x02\n" +
+	"\x19STREAM_KIND_RENAME_VOLUME\x10\x14\x12\x17\n" +
+	"\x13STREAM_KIND_FORWARD\x10\x15*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3255,6 +3270,7 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*v1.TeamSpec)(nil),          // 53: skep.model.v1.TeamSpec
 	(*v1.TaskTemplate)(nil),      // 54: skep.model.v1.TaskTemplate
 	(*v1.RegistryAuth)(nil),      // 55: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 56: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3307,30 +3323,31 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	32, // 47: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
 	54, // 48: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
 	55, // 49: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	37, // 50: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 51: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 52: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 53: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 54: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 55: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 56: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	37, // 57: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 58: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 59: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	40, // 60: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 61: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 62: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 63: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 64: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 65: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 66: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 67: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 68: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	65, // [65:69] is the sub-list for method output_type
-	61, // [61:65] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	56, // 50: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	37, // 51: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 52: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 53: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	34, // 54: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	33, // 55: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 56: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 57: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	37, // 58: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 59: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 60: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	40, // 61: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 62: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 63: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 64: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 65: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 66: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 67: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 68: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 69: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	66, // [66:70] is the sub-list for method output_type
+	62, // [62:66] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }

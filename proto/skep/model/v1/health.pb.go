@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// HealthCheck describes the command that checks whether a container is healthy. Times are in
+// HealthCheck describes how the agent checks whether a container is healthy. Times are in
 // nanoseconds. An empty field has the value of the image, or else the default.
 type HealthCheck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -38,6 +38,8 @@ type HealthCheck struct {
 	StartPeriod int64 `protobuf:"varint,5,opt,name=start_period,json=startPeriod,proto3" json:"start_period,omitempty"`
 	// Time between two checks until the container is healthy for the first time. Default: 5 s.
 	StartInterval int64 `protobuf:"varint,6,opt,name=start_interval,json=startInterval,proto3" json:"start_interval,omitempty"`
+	// Replaces the command, also that of the image. With it, test is empty.
+	Probe         *HealthProbe `protobuf:"bytes,7,opt,name=probe,proto3" json:"probe,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,18 +116,84 @@ func (x *HealthCheck) GetStartInterval() int64 {
 	return 0
 }
 
+func (x *HealthCheck) GetProbe() *HealthProbe {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
+// HealthProbe is a check that needs no program: the agent connects to the loopback address of the container.
+type HealthProbe struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// TCP port.
+	Port uint32 `protobuf:"varint,1,opt,name=port,proto3" json:"port,omitempty"`
+	// Path and query of one GET request, beginning with "/". A status of 200 to 399 is healthy. Empty: a connection is enough.
+	HttpPath      string `protobuf:"bytes,2,opt,name=http_path,json=httpPath,proto3" json:"http_path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HealthProbe) Reset() {
+	*x = HealthProbe{}
+	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HealthProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HealthProbe) ProtoMessage() {}
+
+func (x *HealthProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HealthProbe.ProtoReflect.Descriptor instead.
+func (*HealthProbe) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *HealthProbe) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *HealthProbe) GetHttpPath() string {
+	if x != nil {
+		return x.HttpPath
+	}
+	return ""
+}
+
 var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\"\xbb\x01\n" +
+	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xf3\x01\n" +
 	"\vHealthCheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x18\n" +
 	"\atimeout\x18\x03 \x01(\x03R\atimeout\x12\x18\n" +
 	"\aretries\x18\x04 \x01(\rR\aretries\x12!\n" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
-	"\x0estart_interval\x18\x06 \x01(\x03R\rstartIntervalB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
+	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x126\n" +
+	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB\x04\xa8\xbb\x18\x05R\x05probe\">\n" +
+	"\vHealthProbe\x12\x12\n" +
+	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1b\n" +
+	"\thttp_path\x18\x02 \x01(\tR\bhttpPathB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
 
 var (
 	file_skep_model_v1_health_proto_rawDescOnce sync.Once
@@ -139,16 +207,18 @@ func file_skep_model_v1_health_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_health_proto_rawDescData
 }
 
-var file_skep_model_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_skep_model_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_skep_model_v1_health_proto_goTypes = []any{
 	(*HealthCheck)(nil), // 0: skep.model.v1.HealthCheck
+	(*HealthProbe)(nil), // 1: skep.model.v1.HealthProbe
 }
 var file_skep_model_v1_health_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	1, // 0: skep.model.v1.HealthCheck.probe:type_name -> skep.model.v1.HealthProbe
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_health_proto_init() }
@@ -156,13 +226,14 @@ func file_skep_model_v1_health_proto_init() {
 	if File_skep_model_v1_health_proto != nil {
 		return
 	}
+	file_skep_model_v1_level_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_health_proto_rawDesc), len(file_skep_model_v1_health_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   1,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -309,6 +309,7 @@ type LoginRule struct {
 	// As in User.
 	Role          UserRole `protobuf:"varint,3,opt,name=role,proto3,enum=skep.model.v1.UserRole" json:"role,omitempty"`
 	Grants        []*Grant `protobuf:"bytes,4,rep,name=grants,proto3" json:"grants,omitempty"`
+	Secrets       []string `protobuf:"bytes,5,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -371,6 +372,13 @@ func (x *LoginRule) GetGrants() []*Grant {
 	return nil
 }
 
+func (x *LoginRule) GetSecrets() []string {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
 var File_skep_model_v1_issuer_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_issuer_proto_rawDesc = "" +
@@ -399,12 +407,13 @@ const file_skep_model_v1_issuer_proto_rawDesc = "" +
 	"\vFetchedKeys\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xef\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x89\x02\n" +
 	"\tLoginRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12<\n" +
 	"\x06claims\x18\x02 \x03(\v2$.skep.model.v1.LoginRule.ClaimsEntryR\x06claims\x12+\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12,\n" +
-	"\x06grants\x18\x04 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x1a9\n" +
+	"\x06grants\x18\x04 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12\x18\n" +
+	"\asecrets\x18\x05 \x03(\tR\asecrets\x1a9\n" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"

@@ -531,6 +531,78 @@ func (x *JobRun) GetLeftOutReasons() []string {
 	return nil
 }
 
+// OneOff marks a job that runs one command with the settings of a service. It never gets a second task.
+type OneOff struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id and name of that service. The identity of the task has this name.
+	Source     []byte `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	SourceName string `protobuf:"bytes,2,opt,name=source_name,json=sourceName,proto3" json:"source_name,omitempty"`
+	// Log time at which the managers stop the task, in Unix nanoseconds.
+	DeadlineAt int64 `protobuf:"varint,3,opt,name=deadline_at,json=deadlineAt,proto3" json:"deadline_at,omitempty"`
+	// The container only waits, until a client starts the command with ExecStart.task_command.
+	Interactive   bool `protobuf:"varint,4,opt,name=interactive,proto3" json:"interactive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OneOff) Reset() {
+	*x = OneOff{}
+	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OneOff) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OneOff) ProtoMessage() {}
+
+func (x *OneOff) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_job_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OneOff.ProtoReflect.Descriptor instead.
+func (*OneOff) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_job_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *OneOff) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *OneOff) GetSourceName() string {
+	if x != nil {
+		return x.SourceName
+	}
+	return ""
+}
+
+func (x *OneOff) GetDeadlineAt() int64 {
+	if x != nil {
+		return x.DeadlineAt
+	}
+	return 0
+}
+
+func (x *OneOff) GetInteractive() bool {
+	if x != nil {
+		return x.Interactive
+	}
+	return false
+}
+
 var File_skep_model_v1_job_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_job_proto_rawDesc = "" +
@@ -566,7 +638,14 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\x04late\x18\b \x01(\bR\x04late\x12\x19\n" +
 	"\bleft_out\x18\t \x01(\x04R\aleftOut\x12(\n" +
 	"\x10left_out_reasons\x18\n" +
-	" \x03(\tR\x0eleftOutReasons*\x88\x01\n" +
+	" \x03(\tR\x0eleftOutReasons\"\x84\x01\n" +
+	"\x06OneOff\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\fR\x06source\x12\x1f\n" +
+	"\vsource_name\x18\x02 \x01(\tR\n" +
+	"sourceName\x12\x1f\n" +
+	"\vdeadline_at\x18\x03 \x01(\x03R\n" +
+	"deadlineAt\x12 \n" +
+	"\vinteractive\x18\x04 \x01(\bR\vinteractive*\x88\x01\n" +
 	"\x0fScheduleOverlap\x12 \n" +
 	"\x1cSCHEDULE_OVERLAP_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15SCHEDULE_OVERLAP_SKIP\x10\x01\x12\x1a\n" +
@@ -593,7 +672,7 @@ func file_skep_model_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_skep_model_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_skep_model_v1_job_proto_goTypes = []any{
 	(ScheduleOverlap)(0),  // 0: skep.model.v1.ScheduleOverlap
 	(JobRunState)(0),      // 1: skep.model.v1.JobRunState
@@ -602,6 +681,7 @@ var file_skep_model_v1_job_proto_goTypes = []any{
 	(*Schedule)(nil),      // 4: skep.model.v1.Schedule
 	(*JobStatus)(nil),     // 5: skep.model.v1.JobStatus
 	(*JobRun)(nil),        // 6: skep.model.v1.JobRun
+	(*OneOff)(nil),        // 7: skep.model.v1.OneOff
 }
 var file_skep_model_v1_job_proto_depIdxs = []int32{
 	0, // 0: skep.model.v1.Schedule.overlap:type_name -> skep.model.v1.ScheduleOverlap
@@ -626,7 +706,7 @@ func file_skep_model_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_job_proto_rawDesc), len(file_skep_model_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

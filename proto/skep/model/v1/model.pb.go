@@ -1410,6 +1410,8 @@ const (
 	// numbers, where they would ignore the field.
 	UserRole_USER_ROLE_TEAM_VIEWER   UserRole = 6
 	UserRole_USER_ROLE_TEAM_OPERATOR UserRole = 7
+	// May only rotate the secrets in User.secrets. From feature level 5.
+	UserRole_USER_ROLE_SUPPLIER UserRole = 8
 )
 
 // Enum value maps for UserRole.
@@ -1423,6 +1425,7 @@ var (
 		5: "USER_ROLE_DISCOVERY",
 		6: "USER_ROLE_TEAM_VIEWER",
 		7: "USER_ROLE_TEAM_OPERATOR",
+		8: "USER_ROLE_SUPPLIER",
 	}
 	UserRole_value = map[string]int32{
 		"USER_ROLE_UNSPECIFIED":   0,
@@ -1433,6 +1436,7 @@ var (
 		"USER_ROLE_DISCOVERY":     5,
 		"USER_ROLE_TEAM_VIEWER":   6,
 		"USER_ROLE_TEAM_OPERATOR": 7,
+		"USER_ROLE_SUPPLIER":      8,
 	}
 )
 
@@ -5908,6 +5912,11 @@ type Service struct {
 	ImageProofs []*ImageProof `protobuf:"bytes,42,rep,name=image_proofs,json=imageProofs,proto3" json:"image_proofs,omitempty"`
 	// Set when the service loses its team. It has no effect while a team owns the service. Stored from feature level 5 on.
 	WithheldNames *WithheldNames `protobuf:"bytes,43,opt,name=withheld_names,json=withheldNames,proto3" json:"withheld_names,omitempty"`
+	// While target differs from current, only this number of slots may leave the current revision, and the update does not
+	// complete. 0: no limit. From feature level 5.
+	Canaries uint64 `protobuf:"varint,44,opt,name=canaries,proto3" json:"canaries,omitempty"`
+	// Set for a job that RunService has created. It never changes. From feature level 5.
+	OneOff        *OneOff `protobuf:"bytes,45,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6078,6 +6087,20 @@ func (x *Service) GetImageProofs() []*ImageProof {
 func (x *Service) GetWithheldNames() *WithheldNames {
 	if x != nil {
 		return x.WithheldNames
+	}
+	return nil
+}
+
+func (x *Service) GetCanaries() uint64 {
+	if x != nil {
+		return x.Canaries
+	}
+	return 0
+}
+
+func (x *Service) GetOneOff() *OneOff {
+	if x != nil {
+		return x.OneOff
 	}
 	return nil
 }
@@ -6767,7 +6790,9 @@ type UpdateStatus struct {
 	CompletedAt int64                  `protobuf:"varint,3,opt,name=completed_at,json=completedAt,proto3" json:"completed_at,omitempty"`
 	Message     string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// Time at which a task of the target revision had first run for the monitoring time. From feature level 4.
-	ProvenAt      int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
+	ProvenAt int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
+	// Time since which the canaries have passed their monitoring and wait for a promotion. 0: they do not. From feature level 5.
+	WaitsSince    int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6833,6 +6858,13 @@ func (x *UpdateStatus) GetMessage() string {
 func (x *UpdateStatus) GetProvenAt() int64 {
 	if x != nil {
 		return x.ProvenAt
+	}
+	return 0
+}
+
+func (x *UpdateStatus) GetWaitsSince() int64 {
+	if x != nil {
+		return x.WaitsSince
 	}
 	return 0
 }
@@ -8236,7 +8268,9 @@ type User struct {
 	// Roles in teams, by the name of the team. They never change. From feature level 4.
 	Grants []*Grant `protobuf:"bytes,20,rep,name=grants,proto3" json:"grants,omitempty"`
 	// Absent: an admin has created the user. It never changes. From feature level 4.
-	Login         *Login `protobuf:"bytes,21,opt,name=login,proto3" json:"login,omitempty"`
+	Login *Login `protobuf:"bytes,21,opt,name=login,proto3" json:"login,omitempty"`
+	// Names of the secrets that a supplier may rotate, sorted. They never change. From feature level 5.
+	Secrets       []string `protobuf:"bytes,22,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8337,6 +8371,13 @@ func (x *User) GetGrants() []*Grant {
 func (x *User) GetLogin() *Login {
 	if x != nil {
 		return x.Login
+	}
+	return nil
+}
+
+func (x *User) GetSecrets() []string {
+	if x != nil {
+		return x.Secrets
 	}
 	return nil
 }
@@ -9236,7 +9277,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xde\a\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xaa\b\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -9258,7 +9299,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x12!\n" +
 	"\fedited_after\x18) \x01(\x04R\veditedAfter\x12<\n" +
 	"\fimage_proofs\x18* \x03(\v2\x19.skep.model.v1.ImageProofR\vimageProofs\x12C\n" +
-	"\x0ewithheld_names\x18+ \x01(\v2\x1c.skep.model.v1.WithheldNamesR\rwithheldNames\x1aB\n" +
+	"\x0ewithheld_names\x18+ \x01(\v2\x1c.skep.model.v1.WithheldNamesR\rwithheldNames\x12\x1a\n" +
+	"\bcanaries\x18, \x01(\x04R\bcanaries\x12.\n" +
+	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"j\n" +
@@ -9317,14 +9360,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12!\n" +
 	"\fmax_attempts\x18\x03 \x01(\x04R\vmaxAttempts\x12\x16\n" +
 	"\x06window\x18\x04 \x01(\x03R\x06window\x12!\n" +
-	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xb9\x01\n" +
+	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xda\x01\n" +
 	"\fUpdateStatus\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.skep.model.v1.UpdateStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"started_at\x18\x02 \x01(\x03R\tstartedAt\x12!\n" +
 	"\fcompleted_at\x18\x03 \x01(\x03R\vcompletedAt\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1b\n" +
-	"\tproven_at\x18\x05 \x01(\x03R\bprovenAt\"\xc3\x01\n" +
+	"\tproven_at\x18\x05 \x01(\x03R\bprovenAt\x12\x1f\n" +
+	"\vwaits_since\x18\x06 \x01(\x03R\n" +
+	"waitsSince\"\xc3\x01\n" +
 	"\bRevision\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
@@ -9478,7 +9523,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01\x121\n" +
 	"\x14registry_unreachable\x18\b \x01(\bR\x13registryUnreachableB\f\n" +
 	"\n" +
-	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xff\x02\n" +
+	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\x99\x03\n" +
 	"\x04User\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -9490,7 +9535,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\b \x01(\tR\tcreatedBy\x12,\n" +
 	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12*\n" +
-	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xb8\x02\n" +
+	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05login\x12\x18\n" +
+	"\asecrets\x18\x16 \x03(\tR\asecretsJ\x04\b\t\x10\x14\"\xb8\x02\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
@@ -9672,7 +9718,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x11TASK_STATE_FAILED\x10\xc0\x05\x12\x18\n" +
 	"\x13TASK_STATE_REJECTED\x10\x80\x06\x12\x16\n" +
 	"\x11TASK_STATE_REMOVE\x10\xa0\x06\x12\x18\n" +
-	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xd0\x01\n" +
+	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xe8\x01\n" +
 	"\bUserRole\x12\x19\n" +
 	"\x15USER_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10USER_ROLE_VIEWER\x10\x01\x12\x16\n" +
@@ -9681,7 +9727,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x11USER_ROLE_ROTATOR\x10\x04\x12\x17\n" +
 	"\x13USER_ROLE_DISCOVERY\x10\x05\x12\x19\n" +
 	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x12\x1b\n" +
-	"\x17USER_ROLE_TEAM_OPERATOR\x10\a*j\n" +
+	"\x17USER_ROLE_TEAM_OPERATOR\x10\a\x12\x16\n" +
+	"\x12USER_ROLE_SUPPLIER\x10\b*j\n" +
 	"\bTokenEnd\x12\x19\n" +
 	"\x15TOKEN_END_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11TOKEN_END_USED_UP\x10\x01\x12\x15\n" +
@@ -9830,16 +9877,17 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*JobStatus)(nil),            // 119: skep.model.v1.JobStatus
 	(*TaskMove)(nil),             // 120: skep.model.v1.TaskMove
 	(*ImageProof)(nil),           // 121: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 122: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 123: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 124: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 125: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 126: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 127: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 128: skep.model.v1.Device
-	(BindRecursion)(0),           // 129: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 130: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 131: skep.model.v1.SlotMemory
+	(*OneOff)(nil),               // 122: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 123: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 124: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 125: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 126: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 127: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 128: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 129: skep.model.v1.Device
+	(BindRecursion)(0),           // 130: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 131: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 132: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	31,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -9928,74 +9976,75 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	103, // 83: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
 	121, // 84: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
 	69,  // 85: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	104, // 86: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	73,  // 87: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	74,  // 88: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	122, // 89: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	123, // 90: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	75,  // 91: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	75,  // 92: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	76,  // 93: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 94: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	72,  // 95: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	124, // 96: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 97: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 98: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 99: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 100: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 101: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 102: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	31,  // 103: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	79,  // 104: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	83,  // 105: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	55,  // 106: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	81,  // 107: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	82,  // 108: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	80,  // 109: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	72,  // 110: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	64,  // 111: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	64,  // 112: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	125, // 113: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	126, // 114: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	105, // 115: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	86,  // 116: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	106, // 117: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	85,  // 118: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	84,  // 119: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	127, // 120: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	128, // 121: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 122: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 123: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	107, // 124: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	108, // 125: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	129, // 126: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	87,  // 127: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	30,  // 128: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 129: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	89,  // 130: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	67,  // 131: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	130, // 132: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	131, // 133: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 134: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	31,  // 135: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 136: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	59,  // 137: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	59,  // 138: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	92,  // 139: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	91,  // 140: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	109, // 141: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 142: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	31,  // 143: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 144: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	110, // 145: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	94,  // 146: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 147: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 148: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	149, // [149:149] is the sub-list for method output_type
-	149, // [149:149] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	122, // 86: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	104, // 87: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	73,  // 88: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	74,  // 89: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	123, // 90: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	124, // 91: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	75,  // 92: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	75,  // 93: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	76,  // 94: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 95: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	72,  // 96: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	125, // 97: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 98: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 99: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 100: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 101: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 102: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 103: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	31,  // 104: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	79,  // 105: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	83,  // 106: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	55,  // 107: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	81,  // 108: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	82,  // 109: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	80,  // 110: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	72,  // 111: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	64,  // 112: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	64,  // 113: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	126, // 114: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	127, // 115: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	105, // 116: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	86,  // 117: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	106, // 118: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	85,  // 119: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	84,  // 120: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	128, // 121: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	129, // 122: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 123: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 124: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	107, // 125: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	108, // 126: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	130, // 127: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	87,  // 128: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	30,  // 129: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 130: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	89,  // 131: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	67,  // 132: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	131, // 133: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	132, // 134: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 135: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	31,  // 136: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 137: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	59,  // 138: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	59,  // 139: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	92,  // 140: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	91,  // 141: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	109, // 142: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 143: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	31,  // 144: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 145: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	110, // 146: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	94,  // 147: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 148: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 149: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	150, // [150:150] is the sub-list for method output_type
+	150, // [150:150] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }

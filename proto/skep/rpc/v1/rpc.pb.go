@@ -118,6 +118,8 @@ const (
 	Need_NEED_DISCOVER Need = 7
 	// Read the output of tasks.
 	Need_NEED_LOGS Need = 8
+	// Rotate a secret. Callers without NEED_OPERATE reach only the secrets that their record names.
+	Need_NEED_SUPPLY Need = 9
 )
 
 // Enum value maps for Need.
@@ -132,6 +134,7 @@ var (
 		6: "NEED_EXEC",
 		7: "NEED_DISCOVER",
 		8: "NEED_LOGS",
+		9: "NEED_SUPPLY",
 	}
 	Need_value = map[string]int32{
 		"NEED_UNSPECIFIED": 0,
@@ -143,6 +146,7 @@ var (
 		"NEED_EXEC":        6,
 		"NEED_DISCOVER":    7,
 		"NEED_LOGS":        8,
+		"NEED_SUPPLY":      9,
 	}
 )
 
@@ -951,7 +955,7 @@ const file_skep_rpc_v1_rpc_proto_rawDesc = "" +
 	"\vWHO_MANAGER\x10\x03\x12\x0e\n" +
 	"\n" +
 	"WHO_MEMBER\x10\x04\x12\f\n" +
-	"\bWHO_USER\x10\x05*\xa0\x01\n" +
+	"\bWHO_USER\x10\x05*\xb1\x01\n" +
 	"\x04Need\x12\x14\n" +
 	"\x10NEED_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tNEED_VIEW\x10\x01\x12\x10\n" +
@@ -962,7 +966,8 @@ const file_skep_rpc_v1_rpc_proto_rawDesc = "" +
 	"\vNEED_ROTATE\x10\x05\x12\r\n" +
 	"\tNEED_EXEC\x10\x06\x12\x11\n" +
 	"\rNEED_DISCOVER\x10\a\x12\r\n" +
-	"\tNEED_LOGS\x10\b:M\n" +
+	"\tNEED_LOGS\x10\b\x12\x0f\n" +
+	"\vNEED_SUPPLY\x10\t:M\n" +
 	"\x06policy\x12\x1e.google.protobuf.MethodOptions\x18\xb4\x87\x03 \x01(\v2\x13.skep.rpc.v1.PolicyR\x06policyB6Z4github.com/skep-project/skep/proto/skep/rpc/v1;rpcv1b\x06proto3"
 
 var (
