@@ -43,7 +43,6 @@ var keyless = []struct {
 		next.template.Networks = stored.template.GetNetworks()
 	}},
 
-	{field: "spec.exclusive", why: "completeService keeps it"},
 	{field: "spec.update.wait", why: "servicespec.Inherit keeps it"},
 	{field: "spec.rollback.wait", why: "servicespec.Inherit keeps it"},
 	{field: "template.placement.platforms", why: "pinImage sets them for a new image, and the managers keep those of the old one"},

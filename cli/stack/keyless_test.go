@@ -115,6 +115,18 @@ func TestADeploymentKeepsAServiceExclusive(t *testing.T) {
 	}
 }
 
+func TestAFileCannotChangeWhetherAServiceIsExclusive(t *testing.T) {
+	t.Parallel()
+	for _, is := range []bool{false, true} {
+		s := wanted()
+		old := stored(t, s).GetService().GetSpec()
+		old.Exclusive, s.Spec.Exclusive, s.NotExclusive = is, !is, is
+		if err := checkSpecChange(old, s); err == nil || !strings.Contains(err.Error(), "cannot become exclusive or cease") {
+			t.Errorf("from %v to %v: got %v, want a refusal", is, !is, err)
+		}
+	}
+}
+
 func servicesWithEveryKey(t *testing.T) []stackspec.Service {
 	t.Helper()
 	read := func(path string, _ int) ([]byte, error) { return os.ReadFile(path) }

@@ -34,6 +34,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ServiceSpec.rollback":       "deploy.rollback_config",
 	"skep.model.v1.ServiceSpec.restart":        "deploy.restart_policy",
 	"skep.model.v1.ServiceSpec.endpoint_mode":  "deploy.endpoint_mode",
+	"skep.model.v1.ServiceSpec.exclusive":      "x-skep.exclusive",
 	"skep.model.v1.ServiceSpec.replicated":     "deploy",
 	"skep.model.v1.ServiceSpec.replicated_job": "deploy",
 	"skep.model.v1.ReplicatedJob.completions":  "replicas",

@@ -113,8 +113,7 @@ func (d *deployment) checkState(ctx context.Context) error {
 	var created []string
 	for _, s := range d.Services {
 		if old := d.have.services[s.Spec.GetName()]; old != nil {
-			_, _, err := completeService(old.GetService().GetSpec(), s.Spec, nil) // load has checked the template
-			d.fault(s.Path, err)
+			d.fault(s.Path, checkSpecChange(old.GetService().GetSpec(), s))
 			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
 			d.warnOfOtherVersions(s.Path.With("secrets"), old.GetTemplate().GetSecrets(), d.have.secrets)
 			d.warnOfOtherVersions(s.Path.With("configs"), old.GetTemplate().GetConfigs(), d.have.configs)

@@ -6,37 +6,22 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/compose-spec/compose-go/v2/types"
-
 	"github.com/skep-project/skep/internal/identityspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
-const ownKey = "x-skep"
-
 // identity translates x-skep.identity: true, false, or a mapping with options.
-func (t *translator) identity(at Path, extensions types.Extensions) *modelv1.ServiceIdentity {
-	own, isMapping := extensions[ownKey].(map[string]any)
-	if !isMapping && extensions[ownKey] != nil {
-		t.unsupported(at.With(ownKey), "want a mapping with the key identity")
-	}
-	for _, key := range slices.Sorted(maps.Keys(own)) {
-		if key != "identity" {
-			t.unsupported(at.With(ownKey, key), "want the key identity")
-		}
-	}
-	value, isSet := own["identity"]
+func (t *translator) identity(at Path, value any) *modelv1.ServiceIdentity {
 	options, hasOptions := value.(map[string]any)
 	switch text := fmt.Sprint(value); { // a variable gives a text
-	case !isSet || text == "false":
+	case text == "false":
 		return nil
 	case !hasOptions && value != nil && text != "true":
-		t.fault(at.With(ownKey, "identity"), "want true, false or a mapping with options")
+		t.fault(at, "want true, false or a mapping with options")
 	}
 	out := &modelv1.ServiceIdentity{}
 	for _, key := range slices.Sorted(maps.Keys(options)) {
-		t.identityOption(at.With(ownKey, "identity", key), out, key, options[key])
+		t.identityOption(at.With(key), out, key, options[key])
 	}
 	return out
 }

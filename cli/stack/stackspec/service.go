@@ -42,9 +42,9 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 		"vip": modelv1.EndpointMode_ENDPOINT_MODE_UNSPECIFIED, "dnsrr": modelv1.EndpointMode_ENDPOINT_MODE_DNSRR,
 	})
 	out.Template.LogDriver = t.logDriver(at.With("logging"), s.Logging)
-	out.Template.Identity = t.identity(at, s.Extensions)
 	out.Template.Secrets, out.Template.Configs = t.secretRefs(at, s.Secrets), t.configRefs(at, s.Configs)
 	t.setMode(at, out.Spec, s, d)
+	t.setExtension(&out, s.Extensions[ownKey])
 	out.DefaultReplicas = d.Replicas == nil && s.Scale == nil
 	t.setPorts(at, out, s.Ports)
 	out.DependsOn = t.dependencies(at.With("depends_on"), s.DependsOn)

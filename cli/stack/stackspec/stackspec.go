@@ -88,6 +88,8 @@ type Service struct {
 	// DefaultReplicas reports that the files have no number of replicas. That of Spec applies only to a new service.
 	DefaultReplicas bool
 	DependsOn       []Dependency
+	// NotExclusive reports that the files have "exclusive: false". Without the key, an exclusive service stays so.
+	NotExclusive bool
 	// Canaries is the number of slots that an update changes before its promotion. 0: all.
 	Canaries uint64
 }

@@ -69,7 +69,11 @@ services:
       options: {tag: monitor, labels: tier}
     x-skep:
       identity: {command: /reload}
+      health-http: 9100/metrics
     deploy: {mode: global, endpoint_mode: dnsrr}
+  db:
+    image: db:1
+    x-skep: {exclusive: true}
   migrate:
     image: migrate:1
     deploy: {mode: replicated-job, replicas: 2}

@@ -1,0 +1,64 @@
+package stackspec_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/cli/stack/stackspec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func extended(own map[string]any, check *types.HealthCheckConfig, mode string) *stackspec.Stack {
+	return translate(web(func(s *types.ServiceConfig) {
+		s.Extensions, s.HealthCheck, s.Deploy = types.Extensions{"x-skep": own}, check, &types.DeployConfig{Mode: mode}
+	}))
+}
+
+func TestAProbeReplacesTheTestOfTheFileAndUsesItsIntervals(t *testing.T) {
+	t.Parallel()
+	curl := &types.HealthCheckConfig{Test: []string{"CMD", "curl"}, Interval: new(types.Duration(time.Second))}
+	for _, c := range []struct {
+		own   map[string]any
+		check *types.HealthCheckConfig
+		want  *modelv1.HealthCheck
+	}{
+		{map[string]any{"health-http": "80/up"}, curl, &modelv1.HealthCheck{Interval: int64(time.Second), Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "/up"}}},
+		{map[string]any{"health-tcp": 5432}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 5432}}},
+		{map[string]any{"health-tcp": 5432}, &types.HealthCheckConfig{Disable: true}, &modelv1.HealthCheck{Test: []string{"NONE"}}},
+	} {
+		stack := extended(c.own, c.check, "")
+		if got := stack.Services[0].Template.GetContainer().GetHealth(); !proto.Equal(got, c.want) || len(stack.Faults) > 0 {
+			t.Errorf("%v: got %v, %v; want %v", c.own, got, stack.Faults, c.want)
+		}
+	}
+}
+
+func TestCanaryAndExclusiveTakeTheTextOfAVariable(t *testing.T) {
+	t.Parallel()
+	for _, own := range []map[string]any{{"canary": 2, "exclusive": true}, {"canary": "2", "exclusive": "true"}} {
+		if s := extended(own, nil, "").Services[0]; s.Canaries != 2 || !s.Spec.GetExclusive() {
+			t.Errorf("%#v: got %d canaries and %v, want 2 of an exclusive service", own, s.Canaries, s.Spec)
+		}
+	}
+}
+
+func TestABadExtensionIsAFaultAtItsKey(t *testing.T) {
+	t.Parallel()
+	for want, own := range map[string]map[string]any{
+		`x-skep.canary "-1": want a number`:         {"canary": -1},
+		"x-skep.canary only a service in mode":      {"canary": 1},
+		`x-skep.exclusive "maybe"`:                  {"exclusive": "maybe"},
+		`x-skep.health-http "/up": want a port`:     {"health-http": "/up"},
+		"x-skep.health-tcp health-http and health-": {"health-http": 80, "health-tcp": 80},
+		"x-skep.health_http want one of the keys":   {"health_http": 80},
+	} {
+		if got := fmt.Sprint(extended(own, nil, "global").Faults); !strings.Contains(got, want) {
+			t.Errorf("%v: got the faults %s, want %s", own, got, want)
+		}
+	}
+}
