@@ -19,14 +19,14 @@ func check(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "check",
 		Usage: "list where the swarm is weaker than it could be, and the commands that fix it",
-		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding other than volume-backups. " +
+		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding other than volume-backups and node-loss. " +
 			"Read each command before you run it: a service can need what it removes. Replace words in capital letters.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "skip", Usage: "accept the risk of the check `NAME`, or with NAME:OBJECT only for that service, node, user or token"},
 			formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{})
+			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: advisoryChecks})
 			if err != nil {
 				return objects.ExplainOldManager(err, `"swarm check"`)
 			}
@@ -61,9 +61,11 @@ type finding struct {
 	Omitted uint32 `json:",omitempty"`
 }
 
-// fails reports whether the finding sets the exit code. A swarm that has passed with version 0.2 has no backups of volumes,
-// and must still pass.
-func (f finding) fails() bool { return f.Name != "volume-backups" }
+// advisoryChecks set no exit code, because a swarm that has passed with version 0.2 must still pass.
+var advisoryChecks = []string{"volume-backups", "node-loss"}
+
+// fails reports whether the finding sets the exit code.
+func (f finding) fails() bool { return !slices.Contains(advisoryChecks, f.Name) }
 
 type weakObject struct {
 	Name, Detail string

@@ -70,12 +70,12 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 }
 
 // CheckSwarm returns where the swarm is weaker than it could be.
-func (s *Server) CheckSwarm(ctx context.Context, _ *controlv1.CheckSwarmRequest) (*controlv1.CheckSwarmResponse, error) {
+func (s *Server) CheckSwarm(ctx context.Context, req *controlv1.CheckSwarmRequest) (*controlv1.CheckSwarmResponse, error) {
 	snap := s.snapshot()
 	if _, err := cluster(snap); err != nil {
 		return nil, err
 	}
-	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap, s.replacedHolders(ctx, snap))}, nil
+	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap, s.replacedHolders(ctx, snap), req.GetAdvisory())}, nil
 }
 
 // UpdateCluster replaces the spec of the cluster, and adds and removes floating addresses.

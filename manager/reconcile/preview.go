@@ -26,6 +26,8 @@ type Preview struct {
 	refusals map[refusalKey]refusalList
 	// pastDeadlines is the result of nodesWithoutDeadlines.
 	pastDeadlines map[id.ID]orchestrate.Node
+	// lost is a node whose leases count as ended, or zero.
+	lost id.ID
 }
 
 // A refusalList contains the nodes that get no task. all is true if there is no other node for it.
@@ -193,6 +195,9 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	o := outcome{global: servicemode.HasNodeSlots(sp.service.GetSpec())}
 	s := sp.situation(&o)
 	s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
+	for i, t := range s.Tasks {
+		s.Tasks[i].MayRun = t.MayRun && t.Node != p.lost
+	}
 	slots := sp.plan(s).Slots
 	if !o.global {
 		sp.addSuccessorsOfDrained(slots)

@@ -107,7 +107,7 @@ func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.
 	if !req.IsAdmin() {
 		return d
 	}
-	checked, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{})
+	checked, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{Advisory: []string{"volume-backups"}}) // node-loss costs too much for each refresh
 	d.Security.Checks = checked.GetChecks()
 	_, usersErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
 		return api.ListUsers(ctx, &controlv1.ListUsersRequest{Page: page})

@@ -17,16 +17,19 @@ import (
 // minVoters is the smallest group that keeps its quorum after the loss of one member.
 const minVoters = 3
 
-// managers prints no promotion, which would end the tasks that need a worker.
-func managers(snap *store.Snapshot) weaknesses {
-	voters := 0
+func voters(snap *store.Snapshot) (n int) {
 	for m := range snap.Members() {
 		if m.GetVoter() {
-			voters++
+			n++
 		}
 	}
-	missing := minVoters - voters
-	return weakIf(missing > 0, fmt.Sprintf("the swarm has %s; join %s with the token, or promote workers that no service needs", count(voters, "voting member"), count(missing, "more host")),
+	return n
+}
+
+// managers prints no promotion, which would end the tasks that need a worker.
+func managers(snap *store.Snapshot) weaknesses {
+	missing := minVoters - voters(snap)
+	return weakIf(missing > 0, fmt.Sprintf("the swarm has %s; join %s with the token, or promote workers that no service needs", count(voters(snap), "voting member"), count(missing, "more host")),
 		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
 }
 

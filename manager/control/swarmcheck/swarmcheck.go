@@ -54,6 +54,7 @@ func checks(replaced floating.Replaced) []check {
 		{"overdue-volume-backups", high, "the loss of one disk loses all changes of these volumes since their last backup", overdueVolumeBackups},
 		{"volume-backups", high, "the loss of one disk loses the data of these volumes", volumeBackups},
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
+		{"node-loss", medium, "these services lose tasks until a node returns", nodeLoss},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 		{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
@@ -70,9 +71,15 @@ func checks(replaced floating.Replaced) []check {
 	}
 }
 
-// Run returns the result of each check, the worst first.
-func Run(snap *store.Snapshot, replaced floating.Replaced) (results []*controlv1.SwarmCheck) {
+// advisory lists the checks that run only on request, see CheckSwarmRequest.
+var advisory = []string{"volume-backups", "node-loss"}
+
+// Run returns the result of each check, the worst first. Of the advisory checks, it runs the requested ones.
+func Run(snap *store.Snapshot, replaced floating.Replaced, requested []string) (results []*controlv1.SwarmCheck) {
 	for _, c := range checks(replaced) {
+		if slices.Contains(advisory, c.name) && !slices.Contains(requested, c.name) {
+			continue
+		}
 		found := c.find(snap)
 		slices.SortStableFunc(found, func(a, b *controlv1.Weakness) int { return strings.Compare(a.GetObject(), b.GetObject()) })
 		kept := min(len(found), maxWeaknesses)

@@ -19,7 +19,7 @@ import (
 // wantWeaknesses compares the result of a check, each weakness with its commands.
 func (w *world) wantWeaknesses(check, want string) {
 	w.Helper()
-	resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{})
+	resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{Advisory: []string{check}})
 	w.must(resp, err)
 	var got []string
 	for _, c := range resp.GetChecks() {

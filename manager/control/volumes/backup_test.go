@@ -94,7 +94,7 @@ func TestABackupThatStopsDelaysNoTask(t *testing.T) {
 // wantBackup checks whether the volume data has a backup, and the check of the swarm that finds the volume.
 func (w *restoreWorld) wantBackup(exists bool, check string) {
 	w.Helper()
-	resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{})
+	resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{Advisory: []string{"volume-backups"}})
 	got, b := "", w.volume().GetBackup()
 	for _, c := range resp.GetChecks() {
 		if strings.HasSuffix(c.GetName(), "volume-backups") && len(c.GetWeaknesses()) > 0 {

@@ -1,0 +1,83 @@
+package reconcile
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/testenv"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// createDemanding creates a service that reserves memory, and can have one more obstacle to its placement.
+func (tc *testCluster) createDemanding(n int, rng *rand.Rand) {
+	tc.create(n, 1+rng.Uint64N(3), func(s *modelv1.Service, t *modelv1.TaskTemplate) {
+		t.Reservations = &modelv1.Resources{MemoryBytes: 1 + rng.Int64N(5)}
+		t.Placement = &modelv1.Placement{MaxReplicasPerNode: rng.Uint64N(3)}
+		switch volume := fmt.Sprintf("data%d-{{.Task.Slot}}", n); rng.IntN(9) {
+		case 0:
+			proto.Merge(t, pinnedTemplate(0, volume))
+		case 1:
+			t.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: volume, Target: "/data"}}
+		case 2:
+			proto.Merge(t, portTemplate(0))
+		case 3:
+			s.Spec.Exclusive = true
+		case 4:
+			s.Spec.Restart.Condition = modelv1.RestartCondition_RESTART_CONDITION_NONE
+		case 5:
+			s.Spec.Mode, t.Placement = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, nil
+		}
+	})
+}
+
+func TestThePreviewOfALossCountsTheTasksThatRunAfterIt(t *testing.T) {
+	t.Parallel()
+	seeds := uint64(40)
+	if testenv.IsLong() {
+		seeds = 500
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { loseEachNode(t, rand.New(rand.NewPCG(seed, 0))) })
+	}
+}
+
+// loseEachNode lets the nodes of a random swarm fail one after the other, and compares each result with its preview.
+func loseEachNode(t *testing.T, rng *rand.Rand) {
+	const nodes, services = 5, 7
+	runCluster(t, nodes, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		for n := range nodes {
+			tc.describe(n, func(d *modelv1.NodeDescription) { d.Resources = &modelv1.Resources{MemoryBytes: 14} })
+		}
+		for s := range services {
+			tc.createDemanding(s, rng)
+		}
+		settled := func() map[id.ID]int {
+			f.settleFor(20 * time.Second)
+			counts := make(map[id.ID]int)
+			for s := range services {
+				counts[serviceID(s)] = len(tc.tasks(s, running))
+			}
+			return counts
+		}
+		for _, lost := range rng.Perm(nodes) {
+			want := settled()
+			losses, err := PreviewLoss(tc.store.Snapshot(), nodeID(lost))
+			for _, l := range losses {
+				want[l.Service] = l.Running - l.Waiting
+			}
+			f.loseNode(lost)
+			settled()
+			tc.endLeases(&logv1.LeaseEnded{Node: nodeID(lost).Bytes()})
+			if got := settled(); err != nil || !maps.Equal(got, want) {
+				t.Fatalf("without node %d: %v run, want %v, %v", lost, got, want, err)
+			}
+		}
+	})
+}
