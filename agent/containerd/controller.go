@@ -42,6 +42,8 @@ type controller struct {
 	seenLabels atomic.Pointer[map[string]string]
 	// signalledAt is when the program got its stop signal. Many programs abort their shutdown at a second one.
 	signalledAt atomic.Pointer[time.Time]
+	// firstPID is the first process, once Dial has seen it run. To ask containerd costs more than the rest of a probe.
+	firstPID atomic.Uint32
 }
 
 // ContainerID returns the task's id. The container's snapshot, cgroup and directory have

@@ -29,7 +29,7 @@ const openingRoot = "open the root directory of container "
 // firstProcess returns the id of the first process of a running container.
 func (r *Runtime) firstProcess(ctx context.Context, task id.ID) (uint32, error) {
 	ctx = r.withNamespace(ctx)
-	what := openingRoot + task.String()
+	what := "find the first process of container " + task.String()
 	found, err := r.client.LoadContainer(ctx, task.String())
 	if err != nil {
 		return 0, r.wrapError(what, err)

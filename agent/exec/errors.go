@@ -15,6 +15,9 @@ var (
 	// that was started ends in FAILED.
 	ErrGone = errors.New("the container is gone")
 
+	// ErrNoConnection means that a running container has not accepted a connection.
+	ErrNoConnection = errors.New("no connection")
+
 	// ErrOrphaned means that a task of a restored state has no container that it could continue. It
 	// must not start one, because its addresses may be in use. The task ends in ORPHANED, so that it
 	// gets a successor under every restart policy.

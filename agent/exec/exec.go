@@ -17,6 +17,7 @@ package exec
 
 import (
 	"context"
+	"net"
 	"syscall"
 	"time"
 
@@ -48,7 +49,7 @@ type Runtime interface {
 	ProbeWrite(ctx context.Context) error
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
-	// Wait, Exec, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
+	// Wait, Exec, Dial, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
 	// spec returns [taskstate.ErrRejected].
 	Task(spec Spec) Controller
 }
@@ -74,6 +75,10 @@ type Controller interface {
 	// Exec starts an additional process in the container. The process runs until ctx ends at the
 	// latest (see Process.Wait). It returns [ErrGone] if the container does not run.
 	Exec(ctx context.Context, spec ProcessSpec) (Process, error)
+	// Dial connects to a TCP port at 127.0.0.1 in the container's network namespace, or else at ::1. It returns [ErrGone] if
+	// the container does not run, and [ErrNoConnection] if it does not accept the connection before ctx ends.
+	// Other errors say nothing about the container.
+	Dial(ctx context.Context, port uint16) (net.Conn, error)
 	// Signal sends a signal to the container's process. It returns [ErrGone] if the container does not run.
 	Signal(ctx context.Context, sig syscall.Signal) error
 	// Health returns the health check of the container and the state that SaveHealth stored last.

@@ -10,8 +10,8 @@ import (
 
 // A Health is the health check of a container and its state.
 type Health struct {
-	// Check has no empty fields, and its test has the type [containerspec.TestCommand]. It is nil if the
-	// container has no check. It must not be changed.
+	// Check has no empty times, and its test has the type [containerspec.TestCommand]. With a probe, the test has no command.
+	// Check is nil if the container has no check. It must not be changed.
 	Check *modelv1.HealthCheck
 	// StartedAt is the time at which the container was started.
 	StartedAt time.Time
@@ -46,7 +46,9 @@ func CompleteHealthCheck(service, image *modelv1.HealthCheck, shell []string) *m
 	if len(test) == 0 {
 		test = image.GetTest()
 	}
-	if len(test) < 2 {
+	if service.GetProbe() != nil {
+		test = []string{containerspec.TestCommand} // an older agent that adopts the container requires a type
+	} else if len(test) < 2 {
 		return nil
 	}
 	command := []string{containerspec.TestCommand}
@@ -60,6 +62,7 @@ func CompleteHealthCheck(service, image *modelv1.HealthCheck, shell []string) *m
 	}
 	return &modelv1.HealthCheck{
 		Test:          append(command, test[1:]...),
+		Probe:         service.GetProbe(),
 		Interval:      cmp.Or(service.GetInterval(), image.GetInterval(), int64(30*time.Second)),
 		Timeout:       cmp.Or(service.GetTimeout(), image.GetTimeout(), int64(30*time.Second)),
 		Retries:       cmp.Or(service.GetRetries(), image.GetRetries(), 3),

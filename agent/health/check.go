@@ -28,10 +28,14 @@ type result struct {
 	pauses  exec.Pauses // of the container, after a failure
 }
 
-// check runs the check's command once. It returns an error if that says nothing about the
+// check runs the check's command or probe once. It returns an error if that says nothing about the
 // container, because the runtime does not answer or the container has ended.
 func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
-	r, err := runCommand(ctx, c, h)
+	once := runCommand
+	if h.GetProbe() != nil {
+		once = runProbe
+	}
+	r, err := once(ctx, c, h)
 	if err == nil && !r.success {
 		r.pauses, err = pausesOf(ctx, c)
 	}

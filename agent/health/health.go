@@ -1,6 +1,6 @@
 // Package health runs the health check of a container.
 //
-// [AwaitHealthy] and [AwaitUnhealthy] run the check's command in the container at its
+// [AwaitHealthy] and [AwaitUnhealthy] run the check's command in the container, or its probe, at its
 // intervals. Package task calls them while a task starts and while it runs. The runtime stores the
 // state of the check, so the next agent continues where this one stopped.
 //

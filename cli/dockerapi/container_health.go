@@ -13,13 +13,14 @@ import (
 // As in Docker, a container with a check is unhealthy after its end. The template does not show whether the image has a check,
 // so such a check is visible only while the task starts and after it has failed.
 func healthOf(t *modelv1.Task, svc *controlv1.ServiceView) container.HealthStatus {
-	test := templateOf(t, svc).GetContainer().GetHealth().GetTest()
+	check := templateOf(t, svc).GetContainer().GetHealth()
+	test := check.GetTest()
 	switch status := t.GetStatus(); {
 	case len(test) > 0 && test[0] == "NONE":
 		return container.NoHealthcheck
 	case status.GetState() == taskstate.Starting:
 		return container.Starting
-	case len(test) == 0 && !phrase.Unhealthy.Begins(status.GetError()):
+	case len(test) == 0 && check.GetProbe() == nil && !phrase.Unhealthy.Begins(status.GetError()):
 		return container.NoHealthcheck
 	case status.GetState() == taskstate.Running:
 		return container.Healthy

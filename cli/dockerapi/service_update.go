@@ -28,6 +28,7 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	req.Spec, req.Template = proto.CloneOf(v.GetService().GetSpec()), proto.CloneOf(v.GetTemplate())
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
+	keepProbe(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
 	servicespec.KeepMaxDelay(req.GetSpec(), v.GetService().GetSpec())
 	if !proto.Equal(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer()) {
 		servicespec.KeepSnapshots(req.GetTemplate(), v.GetTemplate())
@@ -38,6 +39,17 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 		return len(req.GetNetworksRm())+len(req.GetNetworksAdd()) == 0 && proto.Equal(t, v.GetTemplate())
 	})
 	return nil
+}
+
+// keepProbe keeps a stored probe, which clients do not see, unless the update has set a command or NONE.
+func keepProbe(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck) {
+	switch {
+	case merged == nil || stored.GetProbe() == nil:
+	case merged.GetHealth() == nil:
+		merged.Health = proto.CloneOf(stored)
+	case len(merged.GetHealth().GetTest()) > 0:
+		merged.Health.Probe = nil
+	}
 }
 
 // keepReplicas keeps the number of replicas if an update has none, as "docker stack deploy" sends a service without one.

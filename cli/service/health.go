@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 type healthcheck struct {
 	Test          []string      `json:",omitempty"`
+	Probe         *healthProbe  `json:",omitempty"`
 	Interval      time.Duration `json:",omitempty"`
 	Timeout       time.Duration `json:",omitempty"`
 	StartPeriod   time.Duration `json:",omitempty"`
@@ -17,14 +19,23 @@ type healthcheck struct {
 	Retries       uint32        `json:",omitempty"`
 }
 
+type healthProbe struct {
+	Port     uint32
+	HTTPPath string `json:",omitempty"`
+}
+
 func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 	if h == nil {
 		return nil
 	}
-	return &healthcheck{
+	out := &healthcheck{
 		Test: h.GetTest(), Interval: time.Duration(h.GetInterval()), Timeout: time.Duration(h.GetTimeout()),
 		StartPeriod: time.Duration(h.GetStartPeriod()), StartInterval: time.Duration(h.GetStartInterval()), Retries: h.GetRetries(),
 	}
+	if p := h.GetProbe(); p != nil {
+		out.Probe = &healthProbe{Port: p.GetPort(), HTTPPath: p.GetHttpPath()}
+	}
+	return out
 }
 
 // prettyHealth omits the values that come from the image.
@@ -35,4 +46,7 @@ func prettyHealth(d *formatter.Details, h *modelv1.HealthCheck) {
 	d.Field("StartInterval", duration(h.GetStartInterval()))
 	d.Field("Timeout", duration(h.GetTimeout()))
 	d.Field("Test", strings.Join(h.GetTest(), " "))
+	if h.GetProbe() != nil {
+		d.Field("Probe", containerspec.DescribeCheck(h))
+	}
 }

@@ -73,6 +73,11 @@ func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) erro
 			return conn.NeedFeatureLevel(ctx, api, "volume-snapshot", featurelevel.Fifth)
 		}
 	}
+	for _, name := range []string{"health-http", "health-tcp"} {
+		if c.String(name) != "" {
+			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fifth)
+		}
+	}
 	for _, name := range []string{"update-prepare", "rollback-prepare", "restart-max-delay"} {
 		if c.IsSet(name) {
 			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fourth)

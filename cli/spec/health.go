@@ -1,17 +1,21 @@
 package spec
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func healthFlags() []cli.Flag {
 	return []cli.Flag{
 		text("health-cmd", "check the health of each container with `COMMAND`, a line for the container's shell (default: the check of the image)"),
+		text("health-http", "check the health with a GET request to `PORT/PATH` in each container, such as 8080/healthz; a status of 200 to 399 is healthy"),
+		text("health-tcp", "check the health with a connection to `PORT` in each container"),
 		text("health-interval", "check the health every `TIME` (default: 30s)"),
 		text("health-timeout", "end a health check after `TIME`; it has then failed (default: 30s)"),
 		text("health-retries", "replace the task after `NUMBER` failed health checks in a row (default: 3)"),
@@ -22,10 +26,10 @@ func healthFlags() []cli.Flag {
 }
 
 // healthValues are the flags that set a value of the health check.
-var healthValues = []string{"health-cmd", "health-interval", "health-timeout", "health-retries", "health-start-period", "health-start-interval"}
+var healthValues = []string{"health-cmd", "health-http", "health-tcp", "health-interval", "health-timeout", "health-retries", "health-start-period", "health-start-interval"}
 
 // health returns the health check after the flags have changed h, which may be nil. As in Docker,
-// a value turns the check on again after --no-healthcheck, and an empty command means that of the
+// a value turns the check on again after --no-healthcheck, and an empty command or probe means that of the
 // image.
 func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	if p.f.Bool("no-healthcheck") {
@@ -37,11 +41,8 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	}
 	next := &modelv1.HealthCheck{}
 	proto.Merge(next, h)
-	if p.f.IsSet("health-cmd") || slices.Equal(next.GetTest(), []string{"NONE"}) {
-		next.Test = nil
-	}
-	if line := p.f.String("health-cmd"); line != "" {
-		next.Test = []string{"CMD-SHELL", line}
+	if p.any("health-cmd", "health-http", "health-tcp") || slices.Equal(next.GetTest(), []string{"NONE"}) {
+		next.Test, next.Probe = p.testOrProbe()
 	}
 	if p.f.IsSet("health-retries") {
 		next.Retries = uint32(p.between("health-retries", 0, 1<<20)) //nolint:gosec // the range is checked
@@ -51,4 +52,26 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	set(p, &next.StartPeriod, "health-start-period", p.duration)
 	set(p, &next.StartInterval, "health-start-interval", p.duration)
 	return next
+}
+
+// testOrProbe returns the command or the probe in the flags. Both are nil for the check of the image.
+func (p *parser) testOrProbe() (test []string, probe *modelv1.HealthProbe) {
+	var err error
+	given := 0
+	if line := p.f.String("health-cmd"); line != "" {
+		given++
+		test = []string{"CMD-SHELL", line}
+	}
+	if target := p.f.String("health-http"); target != "" {
+		given++
+		probe, err = containerspec.ParseHTTPProbe(target)
+		p.check(err == nil, fmt.Sprintf("--health-http: %v", err))
+	}
+	if port := p.f.String("health-tcp"); port != "" {
+		given++
+		probe, err = containerspec.ParseTCPProbe(port)
+		p.check(err == nil, fmt.Sprintf("--health-tcp: %v", err))
+	}
+	p.check(given <= 1, "--health-cmd, --health-http and --health-tcp: use only one of them")
+	return test, probe
 }

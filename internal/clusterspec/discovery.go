@@ -15,8 +15,11 @@ func DiscoveredTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	}
 }
 
-// checkType returns a health check without its command. The type shows whether the state of a task is also its health.
+// checkType returns a health check without its command, port and path. The type shows whether the state of a task is also its health.
 func checkType(h *modelv1.HealthCheck) *modelv1.HealthCheck {
+	if h.GetProbe() != nil {
+		return &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{}}
+	}
 	if len(h.GetTest()) == 0 {
 		return nil
 	}

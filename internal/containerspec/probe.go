@@ -2,20 +2,31 @@ package containerspec
 
 import (
 	"fmt"
+	"math"
+	"regexp"
 	"strconv"
 	"strings"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// maxProbePath limits the path of a probe, in bytes. A longer one is refused.
+const maxProbePath = 1024
+
+// probePath matches a path with its query that can stand in a request line as it is.
+var probePath = regexp.MustCompile(`^/([\w.~!$&'()*+,;=:@/?\[\]-]|%[[:xdigit:]]{2})*$`)
+
 // ParseHTTPProbe parses PORT or PORT/PATH.
 func ParseHTTPProbe(text string) (*modelv1.HealthProbe, error) {
 	port, path, _ := strings.Cut(text, "/")
 	probe, err := ParseTCPProbe(port)
 	if err != nil {
-		return nil, fmt.Errorf("%q: want a port and a path, such as 8080/healthz", text)
+		return nil, fmt.Errorf("%.100q: want a port and a path, such as 8080/healthz", text)
 	}
 	probe.HttpPath = "/" + path
+	if err := CheckProbe(probe); err != nil {
+		return nil, err
+	}
 	return probe, nil
 }
 
@@ -23,7 +34,34 @@ func ParseHTTPProbe(text string) (*modelv1.HealthProbe, error) {
 func ParseTCPProbe(text string) (*modelv1.HealthProbe, error) {
 	port, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || port == 0 {
-		return nil, fmt.Errorf("%q: want a port from 1 to 65535", text)
+		return nil, fmt.Errorf("%.100q: want a port from 1 to 65535", text)
 	}
 	return &modelv1.HealthProbe{Port: uint32(port)}, nil
+}
+
+// CheckProbe returns an error if the port or the path of a probe is invalid.
+func CheckProbe(p *modelv1.HealthProbe) error {
+	switch path := p.GetHttpPath(); {
+	case p.GetPort() == 0 || p.GetPort() > math.MaxUint16:
+		return fmt.Errorf("port %d: want 1 to 65535", p.GetPort())
+	case len(path) > maxProbePath:
+		return fmt.Errorf("the path has %d bytes: at most %d", len(path), maxProbePath)
+	case path != "" && !probePath.MatchString(path):
+		return fmt.Errorf("path %.100q: want / and the characters of a URL; encode others, such as a space as %%20", path)
+	}
+	return nil
+}
+
+// DescribeCheck returns the command of a health check, or its probe as in "HTTP 8080/healthz" and "TCP 5432".
+// It returns "" if h has neither.
+func DescribeCheck(h *modelv1.HealthCheck) string {
+	switch p := h.GetProbe(); {
+	case p.GetHttpPath() != "":
+		return fmt.Sprintf("HTTP %d%s", p.GetPort(), p.GetHttpPath())
+	case p.GetPort() != 0:
+		return fmt.Sprintf("TCP %d", p.GetPort())
+	case len(h.GetTest()) > 1:
+		return strings.Join(h.GetTest()[1:], " ")
+	}
+	return ""
 }

@@ -28,6 +28,11 @@ func (f *findings) health(h *modelv1.HealthCheck) {
 		}
 		f.Check(!strings.ContainsRune(strings.Join(test, ""), 0), "health check: a command cannot contain the character NUL")
 	}
+	if probe := h.GetProbe(); probe != nil {
+		err := containerspec.CheckProbe(probe)
+		f.Check(err == nil, "health check: %v", err)
+		f.Check(len(h.GetTest()) == 0, "health check: want a probe (HTTP or TCP) or a test, not both")
+	}
 	f.healthTime("interval", h.GetInterval())
 	f.healthTime("timeout", h.GetTimeout())
 	f.healthTime("start period", h.GetStartPeriod())

@@ -159,11 +159,12 @@ func imageTrust(s *state.Service) string {
 }
 
 func healthCheck(h *modelv1.HealthCheck) setting {
-	if len(h.GetTest()) < 2 {
+	check := containerspec.DescribeCheck(h)
+	if check == "" {
 		return setting{}
 	}
 	const defaultInterval = 30 * time.Second
-	return setting{"Health check", cut(strings.Join(h.GetTest()[1:], " "), maxOutputLine), "every " + cmp.Or(time.Duration(h.GetInterval()), defaultInterval).String()}
+	return setting{"Health check", cut(check, maxOutputLine), "every " + cmp.Or(time.Duration(h.GetInterval()), defaultInterval).String()}
 }
 
 // resources formats the amounts that are set: "2 CPU, 1GiB".

@@ -9,6 +9,7 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -280,8 +281,8 @@ func (e *explainer) startingStep(t *store.Task) reason {
 		return r
 	}
 	check := "it has the health check of its image, if there is one"
-	if test := tpl.GetHealth().GetTest(); len(test) > 1 {
-		check = phrase.HealthCommand.With(strings.Join(test[1:], " "))
+	if own := containerspec.DescribeCheck(tpl.GetHealth()); own != "" {
+		check = phrase.HealthCommand.With(own)
 	}
 	return reason{rank: rankWaiting, text: fmt.Sprintf("it started on %s %s ago, but is not healthy yet", node, since), command: "ctl service logs --tail 20 " + t.ID.Short(), evidence: []string{check}}
 }

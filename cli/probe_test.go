@@ -1,0 +1,48 @@
+package cli_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/featurelevel"
+)
+
+func TestAProbeNeedsLevelFiveAndReplacesTheCommand(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	raiseToLevelFour(s)
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	const create = "create -d --no-resolve-image --name app --health-retries 7 --health-http 8080/up alpine"
+	check(t, service(create), 1, "", "--health-http needs feature level 5")
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
+	for _, tt := range []struct{ line, want string }{
+		{create, "HTTP 8080/up"},
+		{"update -d --health-interval 5s app", "HTTP 8080/up"},
+		{"update -d --health-cmd true app", "true"},
+		{"update -d --health-tcp 5432 app", "TCP 5432"},
+		{"update -d --health-tcp= app", ""},
+		{"update -d --health-http 80 app", "HTTP 80/"},
+	} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		template := s.Services[len(s.Services)-1].GetTemplate()
+		h := template.GetContainer().GetHealth()
+		if containerspec.DescribeCheck(h) != tt.want || h.GetRetries() != 7 {
+			t.Errorf("%s: got %v, want %q with 7 retries", tt.line, h, tt.want)
+		}
+		if level := featurelevel.OfTemplate(template); h.GetProbe() != nil && (level != featurelevel.Fifth || len(h.GetTest()) > 0) {
+			t.Errorf("%s: got %v for agents of level %d, want no test and level 5", tt.line, h, level)
+		}
+	}
+	for line, want := range map[string]string{"inspect app": `"HTTPPath": "/"`, "inspect --pretty app": "HTTP 80/"} {
+		if got := service(line).Out; !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
+	}
+	check(t, service("update --health-tcp 80/up app"), 2, "", "want a port from 1 to 65535")
+	check(t, service("update --health-tcp 80 --health-cmd true app"), 2, "", "only one of them")
+	check(t, service("update --health-tcp 80 --no-healthcheck app"), 2, "", "cannot be used with")
+}

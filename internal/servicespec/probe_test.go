@@ -1,0 +1,26 @@
+package servicespec
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestAnInvalidProbeIsRefused(t *testing.T) {
+	t.Parallel()
+	for want, check := range map[string]*modelv1.HealthCheck{
+		"port 0":        {Probe: &modelv1.HealthProbe{}},
+		"port 65616":    {Probe: &modelv1.HealthProbe{Port: 65616}},
+		`path "up"`:     {Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "up"}},
+		`path "/\r\nA"`: {Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "/\r\nA"}},
+		"not both":      {Probe: &modelv1.HealthProbe{Port: 80}, Test: []string{"NONE"}},
+	} {
+		var f findings
+		f.health(check)
+		if got := fmt.Sprint(f.Err("service")); !strings.Contains(got, want) {
+			t.Errorf("%v: got %s, want %s", check, got, want)
+		}
+	}
+}
