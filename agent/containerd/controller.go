@@ -221,7 +221,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	}
 	spec = append(spec, withSnapshotReport(report))
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
-	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withUserNamespace(ids, volumes))
+	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withLauncher(), c.withUserNamespace(ids, volumes))
 	snapshotter, err := c.snapshotter(ctx)
 	if err != nil {
 		return err
@@ -305,6 +305,9 @@ func (c *controller) Start(ctx context.Context) error {
 	if err := errors.Join(err, c.unmountFiles(c.ContainerID())); err != nil || task == nil {
 		return err
 	}
+	if err := c.checkFirstProgram(ctx, found, task); err != nil {
+		return err
+	}
 	if err := c.startProcess(ctx, found, task); err != nil {
 		return err
 	}
@@ -352,7 +355,7 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 	if err := c.restoreNetwork(ctx); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.mountFiles(ctx), c.mountVolumes(ctx)); err != nil {
+	if err := errors.Join(c.mountFiles(ctx, spec.Process.User), c.mountVolumes(ctx)); err != nil {
 		return nil, err
 	}
 	if err := c.attachIdentity(ctx, spec); err != nil {
@@ -361,7 +364,7 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 	if err := c.mountProc(ctx); err != nil { // last, because the other steps unmount it
 		return nil, err
 	}
-	output, err := c.output(spec.Process != nil && spec.Process.Terminal)
+	output, err := c.output(spec.Process.Terminal)
 	if err != nil {
 		return nil, c.startError(err)
 	}

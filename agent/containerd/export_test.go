@@ -5,6 +5,8 @@ import (
 	"io"
 	"time"
 
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+
 	"github.com/skep-project/skep/agent/exec"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -13,7 +15,7 @@ import (
 // directory.
 func MountFiles(ctx context.Context, c exec.Controller) (dir string, err error) {
 	t := c.(*controller)
-	return t.filesDir(t.ContainerID()), t.mountFiles(ctx)
+	return t.filesDir(t.ContainerID()), t.mountFiles(ctx, specs.User{})
 }
 
 // FreeDiskSpace calls freeDiskSpace with the given disk usage.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-project/skep/agent/containerd/containerinit"
 	"github.com/skep-project/skep/agent/exec"
 )
 
@@ -49,6 +51,9 @@ func (c *controller) Exec(ctx context.Context, s exec.ProcessSpec) (exec.Process
 		return nil, c.processError(ctx, nil, err)
 	}
 	settings, err := c.processSettings(ctx, found, s)
+	if err == nil && strings.HasPrefix(s.ID, exec.UserProcess) { // for frequent checks, the launcher's own message is enough
+		err = c.checkLaunch(ctx, task, settings)
+	}
 	if err != nil {
 		return nil, c.processError(ctx, task, err)
 	}
@@ -86,6 +91,7 @@ func (c *controller) processSettings(ctx context.Context, found client.Container
 		}
 	}
 	p := spec.Process
+	_, env, wrapped := containerinit.Unwrap(p.Args, p.Env)
 	p.Args, p.Terminal, p.Cwd = s.Args, s.Terminal && !s.Detached, orDefault(s.Dir, p.Cwd)
 	if s.Width > 0 && s.Height > 0 {
 		p.ConsoleSize = &specs.Box{Width: uint(s.Width), Height: uint(s.Height)}
@@ -94,7 +100,10 @@ func (c *controller) processSettings(ctx context.Context, found client.Container
 	if s.Terminal {
 		term = []string{"TERM=xterm"}
 	}
-	p.Env = mergeVariables(slices.Concat(term, p.Env, s.Env))
+	p.Env = mergeVariables(slices.Concat(term, env, s.Env))
+	if wrapped {
+		p.Args, p.Env = containerinit.Wrap(p.Args, p.Env)
+	}
 	return p, nil
 }
 

@@ -92,14 +92,19 @@ func programPaths(name string, env []string) (all []string) {
 	if strings.Contains(name, "/") {
 		return []string{name}
 	}
+	for dir := range strings.SplitSeq(searchPath(env), ":") {
+		all = append(all, cmp.Or(dir, ".")+"/"+name)
+	}
+	return all
+}
+
+// searchPath returns the value of PATH.
+func searchPath(env []string) string {
 	search := defaultPath
 	if at := slices.IndexFunc(env, func(v string) bool { return strings.HasPrefix(v, "PATH=") }); at >= 0 {
 		search = env[at]
 	}
-	for dir := range strings.SplitSeq(strings.TrimPrefix(search, "PATH="), ":") {
-		all = append(all, cmp.Or(dir, ".")+"/"+name)
-	}
-	return all
+	return strings.TrimPrefix(search, "PATH=")
 }
 
 // mountTargets returns the paths at which a container can have other files than its image.

@@ -170,7 +170,7 @@ func TestInitProcessIsThisProgramReadOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := initProgram()
+	got, err := ownProgram("/sbin/docker-init")
 	want := specs.Mount{Type: "bind", Source: self, Destination: "/sbin/docker-init", Options: []string{"bind", "rprivate", "ro", "nosuid", "nodev"}}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("%v; want(-) got(+):\n%s", err, diff)

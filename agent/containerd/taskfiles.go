@@ -12,6 +12,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/containerd/containerinit"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/idmap"
@@ -41,9 +42,15 @@ func (c *controller) fileMounts(tmpl *modelv1.TaskTemplate) []specs.Mount {
 	return out
 }
 
+// variablesMount returns the mount of the secret variables, which follow the secrets and configs.
+func (c *controller) variablesMount() specs.Mount {
+	name := strconv.Itoa(len(filespec.References(c.spec.Template)))
+	return readOnly(filepath.Join(c.filesDir(c.ContainerID()), name), containerinit.VariablesPath)
+}
+
 // mountFiles writes the task's secrets and configs into a new tmpfs. It waits until the node has
-// their data.
-func (c *controller) mountFiles(ctx context.Context) error {
+// their data. The secret variables are one more file, which only user can read.
+func (c *controller) mountFiles(ctx context.Context, user specs.User) error {
 	refs := filespec.References(c.spec.Template)
 	if len(refs) == 0 {
 		return nil
@@ -51,6 +58,14 @@ func (c *controller) mountFiles(ctx context.Context) error {
 	contents, size, err := exec.ReadFiles(ctx, c.spec)
 	if err != nil {
 		return err
+	}
+	variables, err := exec.SecretVariables(c.spec, contents)
+	if err != nil {
+		return err
+	}
+	if n := len(variables.Reveal()); n > 0 {
+		refs = append(refs, &modelv1.FileReference{Name: "variables", Uid: user.UID, Gid: user.GID, Mode: new(uint32(0o400))})
+		contents, size = append(contents, variables), size+n
 	}
 	dir := c.filesDir(c.ContainerID())
 	err = errors.Join(c.unmountFiles(c.ContainerID()), os.MkdirAll(dir, 0o700), c.recordFilesSize(size), mountTmpfs(dir, size, len(refs)))

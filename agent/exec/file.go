@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/teamspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -41,6 +42,20 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 		}
 	}
 	return contents, size, nil
+}
+
+// SecretVariables returns the task's secret variables, each as "NAME=value" and a NUL; nothing if it has none. contents is the
+// result of [ReadFiles]. Like those, the variables must not reach a disk.
+func SecretVariables(s Spec, contents []sealed.Secret) (sealed.Secret, error) {
+	if !secretenv.Any(s.Template.GetContainer().GetEnv()) {
+		return sealed.Secret{}, nil
+	}
+	var secrets []string
+	for i := range s.Template.GetSecrets() { // they precede the configs
+		secrets = append(secrets, string(contents[i].Reveal()))
+	}
+	all, err := placeholder.SecretVariables(s.Placeholders(), secrets)
+	return sealed.NewSecret(all), err
 }
 
 // expandReference expands the data of a secret or config that is a template.

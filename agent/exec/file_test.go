@@ -29,3 +29,27 @@ func TestOnlyTheTaskOfATeamHasALimitForItsCopiesOfSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestAVariableHasTheExpandedSecretWhichCannotReadItBack(t *testing.T) {
+	t.Parallel()
+	data := `{{env "USER"}}:pw`
+	s := Spec{
+		Template: &modelv1.TaskTemplate{
+			Container: &modelv1.ContainerSpec{Env: []string{"USER=app", `DB={{secret "pw"}}`}},
+			Configs:   []*modelv1.FileReference{{File: id.New().Bytes(), Target: "/pw"}},
+			Secrets:   []*modelv1.FileReference{{File: id.New().Bytes(), Target: "/run/secrets/pw", Template: true}},
+		},
+		ReadFile: func(context.Context, id.ID) (sealed.Secret, error) { return sealed.NewSecret([]byte(data)), nil },
+	}
+	contents, _, err := ReadFiles(t.Context(), s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := SecretVariables(s, contents); string(got.Reveal()) != "DB=app:pw\x00" {
+		t.Errorf("got %q, %v; want the content of the secret's file", got.Reveal(), err)
+	}
+	data = `{{env "DB"}}`
+	if _, _, err := ReadFiles(t.Context(), s); err == nil || !strings.Contains(err.Error(), `env "DB": the variable has a secret`) {
+		t.Errorf("got %v for a cycle, want a rejection", err)
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -261,6 +262,7 @@ func (d *deployment) dropReferences(f stackspec.File) {
 	for _, s := range d.Services {
 		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
 			s.Template.Secrets = slices.DeleteFunc(s.Template.GetSecrets(), refersTo(f))
+			s.Template.Container.Env = slices.DeleteFunc(s.Template.GetContainer().GetEnv(), secretenv.Is)
 		} else {
 			s.Template.Configs = slices.DeleteFunc(s.Template.GetConfigs(), refersTo(f))
 		}

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -73,7 +74,7 @@ func ForStoring(t *modelv1.TaskTemplate) uint32 {
 // ofValues returns the level of the values in t that are newer than their fields.
 func ofValues(t *modelv1.TaskTemplate) uint32 {
 	switch c, texts := t.GetContainer(), expandedTexts(t); {
-	case c.GetImage() == clusterspec.BackupImage:
+	case c.GetImage() == clusterspec.BackupImage, secretenv.Any(c.GetEnv()):
 		return Fifth
 	case slices.ContainsFunc(texts, hasCondition):
 		return Fourth

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -35,7 +36,8 @@ const MaxHostname = 64
 // .Node.Platform.OS .Node.Platform.Architecture .Task.ID .Task.Name .Task.Slot, in the
 // syntax of text/template without loops and nested templates. An invalid placeholder is
 // [taskstate.ErrRejected], also in the tag of the log driver (see [LogAttributes]). The error does not quote
-// variables and mounts, because they can contain secrets.
+// variables and mounts, because they can contain secrets. Expand only checks a secret variable, and leaves its text to
+// [SecretVariables].
 func Expand(task Task) (*modelv1.TaskTemplate, error) {
 	if task.Template.GetContainer() == nil {
 		return nil, taskstate.Reject(errors.New("the task has no container template"))
@@ -60,7 +62,11 @@ func Expand(task Task) (*modelv1.TaskTemplate, error) {
 		if name, _, found := strings.Cut(variable, "="); found {
 			field += " " + name
 		}
-		fill(field, &c.Env[i])
+		if !secretenv.Is(variable) {
+			fill(field, &c.Env[i])
+		} else if err := checkSecretVariable(task, variable); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", field, err))
+		}
 	}
 	for _, m := range c.Mounts {
 		expandMount(m, fill)
@@ -140,11 +146,23 @@ var (
 // expand returns text with its placeholders replaced by values, a struct like placeholders. It never
 // returns the errors of text/template, because they quote the text.
 func expand(text string, values any) (string, error) {
+	if secretenv.Is(text) {
+		return "", errors.New("only a variable can have a secret")
+	}
+	return expandWithSecrets(text, values, nil)
+}
+
+// expandWithSecrets is expand with the data of secrets by target, unless that map is nil.
+func expandWithSecrets(text string, values any, secrets map[string]string) (string, error) {
 	if !strings.Contains(text, "{{") {
 		return text, nil
 	}
-	functions := &templateFunctions{limit: functionBytes}
-	t, err := template.New("value").Option("missingkey=error").Funcs(functions.functions()).Parse(text)
+	limited := &templateFunctions{limit: functionBytes}
+	functions := limited.functions()
+	if secrets != nil {
+		functions[secretenv.Function] = func(target string) (string, error) { return limited.result(secrets[target], nil) }
+	}
+	t, err := template.New("value").Option("missingkey=error").Funcs(functions).Parse(text)
 	if err != nil {
 		return "", errTemplate
 	}

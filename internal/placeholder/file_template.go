@@ -3,11 +3,11 @@ package placeholder
 import (
 	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"strings"
 	"text/template"
 
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -84,34 +84,47 @@ type fileExpansion struct {
 	task Task
 	env  []string
 	read func(*modelv1.FileReference) ([]byte, error)
+	// secretNames has the names of the secret variables; nil before their first use.
+	secretNames map[string]bool
 }
 
 // functions returns Docker's functions, and those of text/template with limits.
 func (e *fileExpansion) functions() template.FuncMap {
 	all := e.templateFunctions.functions()
 	all["secret"] = func(target string) (string, error) {
-		return e.file("secret", "/run/secrets", e.task.Template.GetSecrets(), target)
+		return e.file("secret", secretsDir, e.task.Template.GetSecrets(), target)
 	}
 	all["config"] = func(target string) (string, error) {
 		return e.file("config", "/", e.task.Template.GetConfigs(), target)
 	}
-	all["env"] = func(name string) (string, error) {
-		for _, variable := range e.env {
-			if key, value, found := strings.Cut(variable, "="); found && key == name {
-				return e.result(value, nil)
+	all["env"] = e.variable
+	return all
+}
+
+// variable returns the value of a variable. It refuses a secret variable, whose value can depend on this file.
+func (e *fileExpansion) variable(name string) (string, error) {
+	if e.secretNames == nil {
+		e.secretNames = map[string]bool{}
+		for _, variable := range e.task.Template.GetContainer().GetEnv() {
+			if key, _, _ := strings.Cut(variable, "="); secretenv.Is(variable) {
+				e.secretNames[key] = true
 			}
 		}
-		return "", nil
 	}
-	return all
+	if e.secretNames[name] {
+		return e.fail(taskstate.Reject(fmt.Errorf(`env %.100q: the variable has a secret; use {{secret "TARGET"}} here too`, name)))
+	}
+	for _, variable := range e.env {
+		if key, value, found := strings.Cut(variable, "="); found && key == name {
+			return e.result(value, nil)
+		}
+	}
+	return "", nil
 }
 
 // file returns the data of the secret or config with the target, which can be relative to dir.
 func (e *fileExpansion) file(kind, dir string, refs []*modelv1.FileReference, target string) (string, error) {
-	full := target
-	if !path.IsAbs(target) {
-		full = path.Join(dir, target)
-	}
+	full := absolute(dir, target)
 	for _, r := range refs {
 		if r.GetTarget() == full {
 			data, err := e.read(r)

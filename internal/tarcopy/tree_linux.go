@@ -78,6 +78,16 @@ func (t *Tree) find(name string, follow bool) (*os.File, *unix.Stat_t, error) {
 	return f, s, nil
 }
 
+// Stat describes a file, or the file to which a link leads.
+func (t *Tree) Stat(name string) (os.FileInfo, error) {
+	f, err := t.open(name, unix.O_PATH)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Stat()
+}
+
 // OpenFile opens a regular file to read it, also if a link leads to it. It never blocks.
 func (t *Tree) OpenFile(name string) (*os.File, error) {
 	f, found, err := t.find(name, true)

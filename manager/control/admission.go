@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/request"
@@ -198,6 +199,9 @@ func (a *admission) checkFeatureLevel() error {
 	has := a.tx.FeatureLevel()
 	if needs, setting := featurelevel.OfFields(a.spec); needs > has {
 		return request.RefuseLevel("the setting "+setting+" needs", needs, has)
+	}
+	if has < featurelevel.Fifth && secretenv.Any(a.template.GetContainer().GetEnv()) {
+		return request.RefuseLevel("a secret in a variable needs", featurelevel.Fifth, has)
 	}
 	if needs := featurelevel.ForStoring(a.template); needs > has && !proto.Equal(a.template, a.running) {
 		return request.RefuseLevel("the service needs", needs, has)

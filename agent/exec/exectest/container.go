@@ -3,6 +3,7 @@ package exectest
 import (
 	"context"
 	"errors"
+	"strings"
 	"syscall"
 	"time"
 
@@ -211,7 +212,7 @@ func (c *controller) Start(ctx context.Context) error {
 	return c.launch(script, files)
 }
 
-// readFiles returns the data of the task's secrets and configs by target.
+// readFiles returns the data of the task's secrets and configs by target, and its secret variables as "$NAME".
 func (c *controller) readFiles(ctx context.Context) (map[string]string, error) {
 	contents, _, err := exec.ReadFiles(ctx, c.spec)
 	if err != nil {
@@ -221,7 +222,13 @@ func (c *controller) readFiles(ctx context.Context) (map[string]string, error) {
 	for i, r := range filespec.References(c.spec.Template) {
 		files[r.GetTarget()] = string(contents[i].Reveal())
 	}
-	return files, nil
+	variables, err := exec.SecretVariables(c.spec, contents)
+	for variable := range strings.SplitSeq(string(variables.Reveal()), "\x00") {
+		if name, value, found := strings.Cut(variable, "="); found {
+			files["$"+name] = value
+		}
+	}
+	return files, err
 }
 
 // wasStarted reports whether the container was ever started.
