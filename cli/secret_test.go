@@ -186,3 +186,19 @@ func TestIfChangedComparesWithTheDataOfARotationInProgress(t *testing.T) {
 		}
 	}
 }
+
+func TestASupplierWaitsForAnEarlierRotationAndReportsItsOwn(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	check(t, clitest.Run(t, s, "secret", "create", "key", fileWith(t, "old")), 0, "")
+	if got := strings.Join(complete(t, s, "user create --secret k"), " "); !strings.HasPrefix(got, "words key") {
+		t.Errorf("--secret completes to %q, want key", got)
+	}
+	s.Files[0].Rotation = &modelv1.FileRotation{State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING}
+	s.RotationFailure = "task failed"
+	r := s.RemoteClient(t, modelv1.UserRole_USER_ROLE_SUPPLIER).Run("--context", "far", "secret", "rotate", "key", fileWith(t, "new"))
+	check(t, r, 1, "", "secret key was not changed", "ctl secret inspect --pretty key")
+	if want := "GetSecretRotation GetSecretRotation RotateSecret GetSecretRotation"; !strings.Contains(strings.Join(s.Calls, " "), want) {
+		t.Errorf("calls %q, want %q", s.Calls, want)
+	}
+}

@@ -95,6 +95,20 @@ func (s *Swarm) RotateSecret(_ context.Context, q *controlv1.RotateSecretRequest
 	return &controlv1.RotateSecretResponse{Id: x, Users: users}, err
 }
 
+// GetSecretRotation implements the Control service. Each call brings a rotation in progress one state closer to its failure.
+func (s *Swarm) GetSecretRotation(_ context.Context, q *controlv1.GetSecretRotationRequest) (*controlv1.GetSecretRotationResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.recordCall("GetSecretRotation"); err != nil {
+		return nil, err
+	}
+	f, err := s.findFile(modelv1.FileKind_FILE_KIND_SECRET, q.GetRef())
+	if r := f.GetRotation(); r != nil && r.GetState() != modelv1.FileRotationState_FILE_ROTATION_STATE_FAILED {
+		f.Rotation = &modelv1.FileRotation{Next: r.GetNext(), State: r.GetState() + 1}
+	}
+	return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: f.GetRotation()}, err
+}
+
 // RotateConfig implements the Control service.
 func (s *Swarm) RotateConfig(_ context.Context, q *controlv1.RotateConfigRequest) (*controlv1.RotateConfigResponse, error) {
 	x, users, err := s.rotateFile("RotateConfig", modelv1.FileKind_FILE_KIND_CONFIG, q.GetRef(), q.GetData())

@@ -28,6 +28,8 @@ func (cur cursor) value(f cli.Flag, before, typed string) Result {
 		return Result{Kind: Words, Words: withPrefix(before, cur.names("NETWORK", false))}
 	case strings.Contains(usage, "`TEAM`"):
 		return Result{Kind: Words, Words: withPrefix(before, cur.names("TEAM", false))}
+	case strings.Contains(usage, "`SECRET`"):
+		return Result{Kind: Words, Words: withPrefix(before, cur.names("SECRET", false))}
 	case f.Names()[0] == "filter":
 		return Result{Kind: Words, Words: withPrefix(before, cur.filter(usage, typed))}
 	case f.Names()[0] == "format":

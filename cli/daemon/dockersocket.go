@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/node"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
 // dockerSockets parses the values of --docker-socket.
@@ -32,7 +33,7 @@ func dockerSockets(values []string) (sockets []node.DockerSocket, err error) {
 }
 
 // dockerSocket parses PATH,role=ROLE[,OPTION...]. A role is required: to the kernel, a program in a container that mounts the
-// socket is root. The role rotator cannot use Docker's API.
+// socket is root. The roles rotator and supplier cannot use Docker's API.
 func dockerSocket(value string) (socket node.DockerSocket, err error) {
 	path, options, _ := strings.Cut(value, ",")
 	if path = strings.TrimPrefix(strings.TrimSpace(path), "unix://"); !filepath.IsAbs(path) {
@@ -48,7 +49,7 @@ func dockerSocket(value string) (socket node.DockerSocket, err error) {
 		}
 		given[key] = true
 		switch role, known := rpc.RoleNamed(name); {
-		case key == "role" && known && role != modelv1.UserRole_USER_ROLE_ROTATOR:
+		case key == "role" && known && rpc.Grants(role, rpcv1.Need_NEED_DISCOVER):
 			socket.Role = role
 		case key == "containers" && (name == "node" || name == "swarm"):
 			socket.AllContainers = name == "swarm"

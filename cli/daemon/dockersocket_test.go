@@ -21,6 +21,7 @@ func TestDockerSocketsHaveARole(t *testing.T) {
 		"/run/a.sock,viewer":                  "want role=discovery, viewer, operator or admin",
 		"/run/a.sock,role=":                   "want role=discovery, viewer, operator or admin",
 		"/run/a.sock,role=rotator":            "want role=discovery, viewer, operator or admin",
+		"/run/a.sock,role=supplier":           "want role=discovery, viewer, operator or admin",
 		"/run/a.sock,role=viewer,rw":          `unknown option "rw"`,
 		"/run/a.sock,volumes=node":            "want role=discovery, viewer, operator or admin",
 		"/run/a.sock,role=viewer,":            `unknown option ""`,

@@ -17,8 +17,11 @@ func TeamRoles(grants []*modelv1.Grant) map[string]string {
 	return roles
 }
 
-// UserRole describes the role of a user: "admin", or with teams "operator in shop, viewer in bank".
-func UserRole(role modelv1.UserRole, grants []*modelv1.Grant) string {
+// UserRole describes the role of a user: "admin", "supplier of cert", or with teams "operator in shop, viewer in bank".
+func UserRole(role modelv1.UserRole, grants []*modelv1.Grant, secrets ...string) string {
+	if len(secrets) > 0 {
+		return rpc.RoleName(role) + " of " + strings.Join(secrets, ", ")
+	}
 	parts := make([]string, 0, len(grants))
 	if len(grants) > 0 && !rpc.IsTeamRole(role) {
 		parts = append(parts, rpc.RoleName(role))

@@ -53,10 +53,11 @@ type keys struct {
 }
 
 type rule struct {
-	ID     string
-	Claims map[string]string
-	Role   string
-	Teams  map[string]string `json:",omitempty"`
+	ID      string
+	Claims  map[string]string
+	Role    string
+	Teams   map[string]string `json:",omitempty"`
+	Secrets []string          `json:",omitempty"`
 }
 
 func newObject(resp *controlv1.GetIssuerResponse) any {
@@ -70,7 +71,9 @@ func newObject(resp *controlv1.GetIssuerResponse) any {
 		Keys: keys{IDs: keyIDs(i), Given: v.GetKeysGiven(), FetchedAt: formatter.Time(i.GetFetched().GetAt()), Error: i.GetFetched().GetError()},
 	}
 	for _, r := range i.GetRules() {
-		o.Rules = append(o.Rules, rule{ID: formatter.ID(r.GetId()), Claims: r.GetClaims(), Role: rpc.RoleName(r.GetRole()), Teams: formatter.TeamRoles(r.GetGrants())})
+		o.Rules = append(o.Rules, rule{
+			ID: formatter.ID(r.GetId()), Claims: r.GetClaims(), Role: rpc.RoleName(r.GetRole()), Teams: formatter.TeamRoles(r.GetGrants()), Secrets: r.GetSecrets(),
+		})
 	}
 	return o
 }
@@ -128,7 +131,7 @@ func pretty(resp *controlv1.GetIssuerResponse, now time.Time) *formatter.Details
 		for _, name := range slices.Sorted(maps.Keys(r.GetClaims())) {
 			claims = append(claims, name+"="+r.GetClaims()[name])
 		}
-		rules = append(rules, formatter.ID(r.GetId())+": "+formatter.UserRole(r.GetRole(), r.GetGrants())+" for "+strings.Join(claims, " and "))
+		rules = append(rules, formatter.ID(r.GetId())+": "+formatter.UserRole(r.GetRole(), r.GetGrants(), r.GetSecrets()...)+" for "+strings.Join(claims, " and "))
 	}
 	d.Items("Rules", rules)
 	return d

@@ -45,7 +45,7 @@ func allow(s *iostreams.Streams) *cli.Command {
 }
 
 func parseRule(c *cli.Context) (rule *modelv1.LoginRule, err error) {
-	rule = &modelv1.LoginRule{Claims: map[string]string{}}
+	rule = &modelv1.LoginRule{Claims: map[string]string{}, Secrets: c.StringSlice("secret")}
 	for _, text := range c.StringSlice("claim") {
 		name, value, _ := strings.Cut(text, "=")
 		if name == "" || value == "" {

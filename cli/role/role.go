@@ -31,6 +31,7 @@ var summaries = map[modelv1.UserRole]string{
 	modelv1.UserRole_USER_ROLE_DISCOVERY: "see names, labels, states, addresses and ports, for programs such as Traefik",
 	modelv1.UserRole_USER_ROLE_VIEWER:    "read everything except tokens, keys and users",
 	modelv1.UserRole_USER_ROLE_OPERATOR:  "read, and manage services",
+	modelv1.UserRole_USER_ROLE_SUPPLIER:  "replace the data of the secrets that --secret names, for jobs",
 	modelv1.UserRole_USER_ROLE_ROTATOR:   "replace join tokens, the unlock key and the root CA, for jobs",
 	modelv1.UserRole_USER_ROLE_ADMIN:     "everything",
 

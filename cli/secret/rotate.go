@@ -44,6 +44,9 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			if n.name == secrets.name && isSupplier(api) {
+				return supply(ctx, c, api, data)
+			}
 			api.Waiting("the swarm to accept the %s", n.name)
 			if c.Bool("if-changed") {
 				if same, err := n.reportUnchanged(ctx, c, api, data); same || err != nil {

@@ -39,7 +39,8 @@ func create(s *iostreams.Streams) *cli.Command {
 			}
 			defer out.close()
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateUser, &controlv1.CreateUserRequest{
-				RequestId: conn.RequestID(), Name: c.Args().First(), Role: role, Grants: grants, Ttl: int64(c.Duration("ttl")), Csr: csr,
+				RequestId: conn.RequestID(), Name: c.Args().First(), Role: role, Grants: grants, Secrets: c.StringSlice("secret"),
+				Ttl: int64(c.Duration("ttl")), Csr: csr,
 			})
 			if err != nil {
 				return err

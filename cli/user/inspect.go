@@ -29,6 +29,7 @@ type object struct {
 	Name        string
 	Role        string
 	Teams       map[string]string `json:",omitempty"` // the role in each team
+	Secrets     []string          `json:",omitempty"` // of a supplier
 	TTL         time.Duration
 	Certificate certificate
 	Login       *login `json:",omitempty"`
@@ -67,7 +68,8 @@ func newObject(u *modelv1.User) object {
 	return object{
 		ID: formatter.ID(u.GetId()), Version: version{u.GetMeta().GetVersion()},
 		CreatedAt: formatter.Time(u.GetMeta().GetCreatedAt()), UpdatedAt: formatter.Time(u.GetMeta().GetUpdatedAt()),
-		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()), TTL: time.Duration(u.GetTtl()), Login: newLogin(u.GetLogin()),
+		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()),
+		Secrets: u.GetSecrets(), TTL: time.Duration(u.GetTtl()), Login: newLogin(u.GetLogin()),
 		Certificate: certificate{Generation: c.GetGeneration(), Serial: hex.EncodeToString(c.GetSerial()), KeySHA256: hex.EncodeToString(c.GetKeySha256()),
 			NotBefore: formatter.Time(c.GetNotBefore()), NotAfter: formatter.Time(c.GetNotAfter())},
 	}
@@ -88,6 +90,9 @@ func pretty(o object) *formatter.Details {
 	d.Field("ID", o.ID)
 	d.Field("Name", o.Name)
 	d.Field("Role", o.Role)
+	if len(o.Secrets) > 0 {
+		d.Field("Secrets", strings.Join(o.Secrets, ", "))
+	}
 	d.Block("Teams", func(det *formatter.Details) {
 		for _, team := range slices.Sorted(maps.Keys(o.Teams)) {
 			det.Field(team, o.Teams[team])

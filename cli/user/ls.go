@@ -50,7 +50,7 @@ func rows(users []*modelv1.User, now time.Time) []formatter.Row {
 	out := make([]formatter.Row, 0, len(users))
 	for _, u := range users {
 		out = append(out, formatter.Row{
-			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants()),
+			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...),
 			"Created": formatter.FormatDuration(max(0, now.Sub(time.Unix(0, u.GetMeta().GetCreatedAt())))) + " ago",
 			"Expires": expires(formatter.UserEnd(u), now), "Subject": u.GetLogin().GetSubject(),
 		})

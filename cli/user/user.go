@@ -40,11 +40,13 @@ func Command(s *iostreams.Streams) *cli.Command {
 // needUsers refuses a command line without a user.
 var needUsers = objects.Required("user", `"ctl user ls" lists them`)
 
-// RoleFlags returns --role and --team.
+// RoleFlags returns --role, --team and --secret.
 func RoleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), rotator (only replace keys) or admin (everything)"},
+		&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), " +
+			"supplier (only rotate certain secrets), rotator (only replace keys) or admin (everything)"},
 		&cli.StringSliceFlag{Name: "team", Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
+		&cli.StringSliceFlag{Name: "secret", Usage: "let the role supplier rotate `SECRET`"},
 	}
 }
 
@@ -52,7 +54,10 @@ func RoleFlags() []cli.Flag {
 func ParseRole(c *cli.Context) (modelv1.UserRole, []*modelv1.Grant, error) {
 	role, ok := rpc.RoleNamed(c.String("role"))
 	if !ok {
-		return 0, nil, iostreams.UsageError("--role %q: want discovery, viewer, operator, rotator or admin", c.String("role"))
+		return 0, nil, iostreams.UsageError("--role %q: want discovery, viewer, operator, supplier, rotator or admin", c.String("role"))
+	}
+	if isSupplier := role == modelv1.UserRole_USER_ROLE_SUPPLIER; isSupplier != c.IsSet("secret") {
+		return 0, nil, iostreams.UsageError("--role supplier and --secret SECRET: want both or neither")
 	}
 	if c.IsSet("team") {
 		return parseTeams(c.StringSlice("team"), role)

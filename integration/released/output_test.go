@@ -32,7 +32,7 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 				r.Errorf("ctl %s: %s", command, fault)
 			}
 			if same {
-				for _, fault := range varies[file].differences(parseJSON(r.T, was), withoutNewMethods(s.uncountNewMethods(r, parseJSON(r.T, now)), was), "") {
+				for _, fault := range varies[file].differences(parseJSON(r.T, was), withoutNewMethods(s.uncountNewMethods(r, withoutNewRoles(parseJSON(r.T, now), was)), was), "") {
 					r.Errorf("ctl %s: %s", command, fault)
 				}
 			}
@@ -49,6 +49,15 @@ func (r release) corrected(file string) []byte {
 		}
 	}
 	return output
+}
+
+// withoutNewRoles removes the rows of "role ls" for roles that the released output does not name.
+func withoutNewRoles(values []any, released []byte) []any {
+	return slices.DeleteFunc(values, func(v any) bool {
+		row, _ := v.(map[string]any)
+		_, isRow := row["Deeds"].(float64)
+		return isRow && !bytes.Contains(released, fmt.Appendf(nil, "%q", row["Name"]))
+	})
 }
 
 // withoutNewMethods removes from roles the methods that the released output does not name in any role. So a role can get a

@@ -107,7 +107,11 @@ func (s *swarm) token(t *testing.T, req *controlv1.CreateTokenRequest) (text str
 func (s *swarm) user(t *testing.T, name string, role modelv1.UserRole, grants ...*modelv1.Grant) (attacker, *contextstore.Context) {
 	t.Helper()
 	key := newKey(t)
-	resp, err := s.managers[0].control().CreateUser(within(t, soon), &controlv1.CreateUserRequest{RequestId: requestID(), Name: name, Role: role, Grants: grants, Csr: csrOf(t, key)})
+	req := &controlv1.CreateUserRequest{RequestId: requestID(), Name: name, Role: role, Grants: grants, Csr: csrOf(t, key)}
+	if role == modelv1.UserRole_USER_ROLE_SUPPLIER {
+		req.Secrets = []string{"supplied"}
+	}
+	resp, err := s.managers[0].control().CreateUser(within(t, soon), req)
 	if err != nil {
 		t.Fatal(err)
 	}

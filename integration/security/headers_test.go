@@ -40,25 +40,26 @@ var headerValues = map[string]string{
 //	leader  the same, but only for methods that the leader answers
 //	-       the manager refuses the call
 const accessTable = `
-caller                       ping  enroll  renew  worker  member  manager  own     discover  view    operate  exec  rotate  admin   local
-no certificate               yes   yes     -      -       -       -        -       -         -       -        -     -       -       -
-a node awaiting approval     yes   yes     -      -       -       -        -       -         -       -        -     -       -       -
-an expired worker            yes   yes     yes    -       -       -        -       -         -       -        -     -       -       -
-a worker                     yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -
-a demoted manager            yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -
-a manager                    yes   yes     yes    yes     yes     yes      -       -         -       -        -     -       -       -
-a manager, forwarding        -     leader  -      -       -       -        leader  leader    leader  leader   -     leader  leader  -
-a discovery client           yes   yes     -      -       -       -        yes     yes       -       -        -     -       -       -
-a viewer                     yes   yes     -      -       -       -        yes     yes       yes     -        -     -       -       -
-an operator                  yes   yes     -      -       -       -        yes     yes       yes     yes      yes   -       -       -
-a rotator                    yes   yes     -      -       -       -        yes     -         -       -        -     yes     -       -
-an admin                     yes   yes     -      -       -       -        yes     yes       yes     yes      yes   yes     yes     -
+caller                       ping  enroll  renew  worker  member  manager  own     discover  view    operate  exec  supply  rotate  admin   local
+no certificate               yes   yes     -      -       -       -        -       -         -       -        -     -       -       -       -
+a node awaiting approval     yes   yes     -      -       -       -        -       -         -       -        -     -       -       -       -
+an expired worker            yes   yes     yes    -       -       -        -       -         -       -        -     -       -       -       -
+a worker                     yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -       -
+a demoted manager            yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -       -
+a manager                    yes   yes     yes    yes     yes     yes      -       -         -       -        -     -       -       -       -
+a manager, forwarding        -     leader  -      -       -       -        leader  leader    leader  leader   -     leader  leader  leader  -
+a discovery client           yes   yes     -      -       -       -        yes     yes       -       -        -     -       -       -       -
+a viewer                     yes   yes     -      -       -       -        yes     yes       yes     -        -     -       -       -       -
+an operator                  yes   yes     -      -       -       -        yes     yes       yes     yes      yes   yes     -       -       -
+a rotator                    yes   yes     -      -       -       -        yes     -         -       -        -     -       yes     -       -
+a supplier                   yes   yes     -      -       -       -        yes     -         -       -        -     yes     -       -       -
+an admin                     yes   yes     -      -       -       -        yes     yes       yes     yes      yes   yes     yes     yes     -
 `
 
 // needColumns maps the policies for users to columns of accessTable.
 var needColumns = map[rpcv1.Need]string{
 	rpcv1.Need_NEED_BELONG: "own", rpcv1.Need_NEED_DISCOVER: "discover", rpcv1.Need_NEED_VIEW: "view", rpcv1.Need_NEED_LOGS: "view", rpcv1.Need_NEED_OPERATE: "operate",
-	rpcv1.Need_NEED_EXEC: "exec", rpcv1.Need_NEED_ROTATE: "rotate", rpcv1.Need_NEED_ADMIN: "admin",
+	rpcv1.Need_NEED_EXEC: "exec", rpcv1.Need_NEED_SUPPLY: "supply", rpcv1.Need_NEED_ROTATE: "rotate", rpcv1.Need_NEED_ADMIN: "admin",
 }
 
 // column returns the column of accessTable for a method.
@@ -155,8 +156,8 @@ func TestEveryHeaderFromEveryCaller(t *testing.T) {
 	check("an expired worker", s.expired(t, worker, joined.Credential.Identity))
 	check("a worker", worker)
 	for who, role := range map[string]modelv1.UserRole{
-		"a discovery client": modelv1.UserRole_USER_ROLE_DISCOVERY,
-		"a viewer":           modelv1.UserRole_USER_ROLE_VIEWER, "an operator": modelv1.UserRole_USER_ROLE_OPERATOR,
+		"a discovery client": modelv1.UserRole_USER_ROLE_DISCOVERY, "a supplier": modelv1.UserRole_USER_ROLE_SUPPLIER,
+		"a viewer": modelv1.UserRole_USER_ROLE_VIEWER, "an operator": modelv1.UserRole_USER_ROLE_OPERATOR,
 		"a rotator": modelv1.UserRole_USER_ROLE_ROTATOR, "an admin": modelv1.UserRole_USER_ROLE_ADMIN,
 	} {
 		user, _ := s.user(t, "headers-"+rpc.RoleName(role), role)

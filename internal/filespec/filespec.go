@@ -42,8 +42,7 @@ func rulesOf(kind modelv1.FileKind) kindRules {
 func Check(kind modelv1.FileKind, spec *modelv1.FileSpec, data []byte) error {
 	var f faults.List
 	name, rules := spec.GetName(), rulesOf(kind)
-	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
-		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
+	ValidateName(&f, name)
 	f.Check(len(data) > 0, "the data is empty")
 	f.Check(len(data) <= rules.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), rules.maxBytes, rules.maxBytes>>10)
 	ValidateLabels(&f, spec.GetLabels())
@@ -66,4 +65,10 @@ func ValidateLabels(f *faults.List, labels map[string]string) {
 		size += len(key) + len(value)
 	}
 	f.Check(size <= MaxFileLabelBytes, "the labels have %d bytes: at most %d", size, MaxFileLabelBytes)
+}
+
+// ValidateName adds a fault if no secret or config can have the name.
+func ValidateName(f *faults.List, name string) {
+	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
+		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
 }

@@ -28,18 +28,18 @@ var roleNeeds = map[modelv1.UserRole][]rpcv1.Need{
 		rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_DISCOVER, rpcv1.Need_NEED_VIEW, rpcv1.Need_NEED_LOGS, rpcv1.Need_NEED_OPERATE, rpcv1.Need_NEED_EXEC,
 		rpcv1.Need_NEED_SUPPLY,
 	},
-	modelv1.UserRole_USER_ROLE_ROTATOR: {rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_ROTATE},
+	modelv1.UserRole_USER_ROLE_SUPPLIER: {rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_SUPPLY},
+	modelv1.UserRole_USER_ROLE_ROTATOR:  {rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_ROTATE},
 	modelv1.UserRole_USER_ROLE_ADMIN: {
 		rpcv1.Need_NEED_BELONG, rpcv1.Need_NEED_DISCOVER, rpcv1.Need_NEED_VIEW, rpcv1.Need_NEED_LOGS, rpcv1.Need_NEED_OPERATE, rpcv1.Need_NEED_EXEC,
-		rpcv1.Need_NEED_SUPPLY,
-		rpcv1.Need_NEED_ROTATE, rpcv1.Need_NEED_ADMIN,
+		rpcv1.Need_NEED_SUPPLY, rpcv1.Need_NEED_ROTATE, rpcv1.Need_NEED_ADMIN,
 	},
 }
 
 // roleOrder lists the roles, those with the fewest permissions first.
 var roleOrder = []modelv1.UserRole{
-	modelv1.UserRole_USER_ROLE_DISCOVERY, modelv1.UserRole_USER_ROLE_VIEWER, modelv1.UserRole_USER_ROLE_ROTATOR,
-	modelv1.UserRole_USER_ROLE_OPERATOR, modelv1.UserRole_USER_ROLE_ADMIN,
+	modelv1.UserRole_USER_ROLE_DISCOVERY, modelv1.UserRole_USER_ROLE_VIEWER, modelv1.UserRole_USER_ROLE_SUPPLIER,
+	modelv1.UserRole_USER_ROLE_ROTATOR, modelv1.UserRole_USER_ROLE_OPERATOR, modelv1.UserRole_USER_ROLE_ADMIN,
 }
 
 // Grants reports whether a role satisfies the need of a method. Unknown roles satisfy
@@ -133,11 +133,11 @@ func errMissingRole(who ca.UserIdentity, role modelv1.UserRole, p *rpcv1.Policy)
 		roleHint(who, "--role "+least))
 }
 
-// leastRole names the role with the fewest permissions that satisfies need. It is never discovery,
-// which is for programs.
+// leastRole names the role with the fewest permissions that satisfies need. It is never discovery
+// or supplier, which are for programs.
 func leastRole(need rpcv1.Need) string {
 	for _, role := range roleOrder {
-		if role != modelv1.UserRole_USER_ROLE_DISCOVERY && Grants(role, need) {
+		if role != modelv1.UserRole_USER_ROLE_DISCOVERY && role != modelv1.UserRole_USER_ROLE_SUPPLIER && Grants(role, need) {
 			return RoleName(role)
 		}
 	}

@@ -31,16 +31,18 @@ const (
 	viewer    = modelv1.UserRole_USER_ROLE_VIEWER
 	operator  = modelv1.UserRole_USER_ROLE_OPERATOR
 	rotator   = modelv1.UserRole_USER_ROLE_ROTATOR
+	supplier  = modelv1.UserRole_USER_ROLE_SUPPLIER
 	admin     = modelv1.UserRole_USER_ROLE_ADMIN
 )
 
 // The groups of roles that allowed refers to.
 var (
-	anyRole   = []modelv1.UserRole{discovery, viewer, rotator, operator, admin}
+	anyRole   = []modelv1.UserRole{discovery, viewer, supplier, rotator, operator, admin}
 	finders   = []modelv1.UserRole{discovery, viewer, operator, admin}
 	viewers   = []modelv1.UserRole{viewer, operator, admin}
 	operators = []modelv1.UserRole{operator, admin}
 	rotators  = []modelv1.UserRole{rotator, admin}
+	suppliers = []modelv1.UserRole{supplier, operator, admin}
 	admins    = []modelv1.UserRole{admin}
 )
 
@@ -61,11 +63,13 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateService": operators, "Control/UpdateService": operators, "Control/RemoveService": operators, "Control/ResolveImage": operators,
 	"Control/BalanceServices": operators, "Control/PreviewService": operators, "Control/TryChanges": viewers,
 	"Control/CreateNetwork": operators, "Control/RemoveNetwork": operators,
-	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators, "Control/RotateSecret": operators,
+	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
 	"Control/ReplaceVolumes": operators,
 	"Control/LoadImage":      operators,
+
+	"Control/RotateSecret": suppliers, "Control/GetSecretRotation": suppliers,
 
 	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/ReserveUnlockKey": rotators, "Control/RotateRoot": rotators,
 

@@ -36,8 +36,8 @@ func (s *Server) UpdateConfig(ctx context.Context, msg *controlv1.UpdateConfigRe
 
 // RotateConfig replaces the data of a config by a next version under the same name.
 func (s *Server) RotateConfig(ctx context.Context, msg *controlv1.RotateConfigRequest) (*controlv1.RotateConfigResponse, error) {
-	x, users, err := s.rotateFile(ctx, configs, msg, msg.GetRef(), msg.GetData())
-	return &controlv1.RotateConfigResponse{Id: x, Users: users}, err
+	resp, err := s.rotateFile(ctx, configs, msg, false)
+	return &controlv1.RotateConfigResponse{Id: resp.GetId(), Users: resp.GetUsers()}, err
 }
 
 // RemoveConfig removes a config that no service uses.

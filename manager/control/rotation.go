@@ -3,6 +3,7 @@ package control
 import (
 	"bytes"
 	"context"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,44 +23,86 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// A rotateRequest asks for the next version of a secret or config.
+type rotateRequest interface {
+	request.Message
+	GetRef() string
+	GetData() []byte
+}
+
+// An unchangedError discards the transaction of a rotation, because a version has its data already.
+type unchangedError struct{ version id.ID }
+
+func (unchangedError) Error() string { return "the data has not changed" }
+
 // rotateFile stores the next version of a secret or config and starts its rotation. The leader does
 // the rest, see continueRotations. The errors never contain the data.
-func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Message, ref string, data []byte) ([]byte, []*controlv1.FileUser, error) {
+func (s *Server) rotateFile(ctx context.Context, ft fileType, msg rotateRequest, ifChanged bool) (*controlv1.RotateSecretResponse, error) {
 	var x id.ID // of the version that has the name
 	find := func(snap *store.Snapshot) (next id.ID, err error) {
-		f, err := ft.find(snap, ref)
+		f, err := ft.findToRotate(ctx, snap, msg.GetRef())
 		if err != nil {
 			return id.ID{}, err
 		}
 		x = idOf(f.GetId())
-		return id.New(), filespec.Check(ft.kind, f.GetSpec(), data)
+		return id.New(), filespec.Check(ft.kind, f.GetSpec(), msg.GetData())
 	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, next id.ID) error {
 		f := tx.File(x)
-		if err := ft.checkRotation(tx.Snapshot, f, ref); err != nil {
-			return err
+		newest := newestVersion(tx.Snapshot, f)
+		err := ft.startRotation(ctx, tx, f, next, msg)
+		if err != nil && onlySupplies(ctx) { // no comparison: a supplier could test guesses that start no rotation
+			return refusalForSupplier(err, f)
 		}
-		if err := checkTotal(tx.Snapshot, len(data)); err != nil {
-			return err
+		if ifChanged && newest != nil && subtle.ConstantTimeCompare(newest.GetData(), msg.GetData()) == 1 {
+			return unchangedError{idOf(newest.GetId())}
 		}
-		f = store.WithoutData(f)
-		spec := proto.CloneOf(f.GetSpec())
-		spec.Labels = nil // it gets them with the name, and the entry stays small
-		f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
-		err := errors.Join(tx.Claim(store.ClaimRotation, x.String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
-			Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: data, Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: x.Bytes(),
-		}))
-		if err != nil {
-			return err
-		}
-		return teams.AdmitVersion(tx, ft.name, spec.GetName())
+		return err
 	})
-	if err != nil {
-		return nil, nil, err
+	same, unchanged := errors.AsType[unchangedError](err)
+	if unchanged {
+		a.Object = same.version
+	} else if err != nil {
+		return nil, err
 	}
-	snap := s.snapshot()
-	next := snap.File(a.Object)
-	return a.Object.Bytes(), ft.userViews(snap, next, ft.versions(snap, next)), nil
+	resp := &controlv1.RotateSecretResponse{Id: a.Object.Bytes(), Unchanged: unchanged}
+	if snap := s.snapshot(); !onlySupplies(ctx) {
+		next := snap.File(a.Object)
+		resp.Users = ft.userViews(snap, next, ft.versions(snap, next))
+	}
+	return resp, nil
+}
+
+// newestVersion returns the version that the services of f have or are getting. It returns nil unless f has the name.
+func newestVersion(snap *store.Snapshot, f *modelv1.File) *modelv1.File {
+	switch {
+	case f.GetRemoving() || len(f.GetReplaces()) > 0:
+		return nil
+	case f.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING:
+		return snap.File(idOf(f.GetRotation().GetNext()))
+	}
+	return f
+}
+
+// startRotation writes the version next of f.
+func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.File, next id.ID, msg rotateRequest) error {
+	if err := ft.checkRotation(tx.Snapshot, f, msg.GetRef()); err != nil {
+		return err
+	}
+	if err := checkTotal(tx.Snapshot, len(msg.GetData())); err != nil {
+		return err
+	}
+	f = store.WithoutData(f)
+	spec := proto.CloneOf(f.GetSpec())
+	spec.Labels = nil // it gets them with the name, and the entry stays small
+	f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
+	err := errors.Join(tx.Claim(store.ClaimRotation, idOf(f.GetId()).String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
+		Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: msg.GetData(), Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: f.GetId(),
+	}))
+	if err != nil {
+		return err
+	}
+	return teams.AdmitVersion(tx, ft.name, spec.GetName())
 }
 
 // checkRotation returns an error if f cannot be rotated now.

@@ -37,8 +37,24 @@ func (s *Server) UpdateSecret(ctx context.Context, msg *controlv1.UpdateSecretRe
 
 // RotateSecret replaces the data of a secret by a next version under the same name.
 func (s *Server) RotateSecret(ctx context.Context, msg *controlv1.RotateSecretRequest) (*controlv1.RotateSecretResponse, error) {
-	x, users, err := s.rotateFile(ctx, secrets, msg, msg.GetRef(), msg.GetData())
-	return &controlv1.RotateSecretResponse{Id: x, Users: users}, err
+	if onlySupplies(ctx) {
+		if err := s.waitForOwner(ctx, msg.GetRef()); err != nil {
+			return nil, err
+		}
+	}
+	return s.rotateFile(ctx, secrets, msg, msg.GetIfChanged())
+}
+
+// GetSecretRotation returns the rotation of a secret that is in progress or has failed.
+func (s *Server) GetSecretRotation(ctx context.Context, msg *controlv1.GetSecretRotationRequest) (*controlv1.GetSecretRotationResponse, error) {
+	f, err := secrets.findToRotate(ctx, s.snapshot(), msg.GetRef())
+	if err != nil {
+		return nil, err
+	}
+	if onlySupplies(ctx) {
+		return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: rotationForSupplier(f.GetRotation()), OnlySupplies: true}, nil
+	}
+	return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: f.GetRotation()}, nil
 }
 
 // RemoveSecret removes a secret that no service uses.

@@ -13,11 +13,9 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -103,6 +101,7 @@ func checkNewUser(msg *controlv1.CreateUserRequest) (ca.PublicKey, error) {
 	var f faults.List
 	f.AddError("name", ca.CheckUserName(msg.GetName()))
 	teams.ValidateRole(&f, msg.GetRole(), msg.GetGrants())
+	teams.ValidateSecrets(&f, msg.GetRole(), msg.GetSecrets())
 	validateLifetime(&f, msg.GetTtl())
 	key, err := ca.ParseCSR(msg.GetCsr())
 	f.AddError("key", err)
@@ -119,7 +118,8 @@ func validateLifetime(f *faults.List, ttl int64) {
 // ErrAlreadyExists.
 func sameUser(u *modelv1.User, msg *controlv1.CreateUserRequest, key ca.PublicKey) error {
 	sameGrants := slices.EqualFunc(u.GetGrants(), msg.GetGrants(), func(a, b *modelv1.Grant) bool { return proto.Equal(a, b) })
-	if u.GetRole() == msg.GetRole() && sameGrants && bytes.Equal(u.GetCurrent().GetKeySha256(), key.SHA256[:]) {
+	sameRights := u.GetRole() == msg.GetRole() && sameGrants && slices.Equal(u.GetSecrets(), teams.SortedSecrets(msg.GetSecrets()))
+	if sameRights && bytes.Equal(u.GetCurrent().GetKeySha256(), key.SHA256[:]) {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "user %s already exists", msg.GetName()),
@@ -131,13 +131,16 @@ func (s *Server) createUser(ctx context.Context, tx *store.Tx, x id.ID, msg *con
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d users", maxUsers),
 			"remove users that are not needed: ctl user rm USER")
 	}
-	if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
-		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
+	if err := teams.CheckRoleLevel(tx.Snapshot, msg.GetRole()); err != nil {
+		return err
 	}
 	if err := teams.Hold(tx, msg.GetGrants()); err != nil {
 		return err
 	}
-	u := &modelv1.User{Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Grants: msg.GetGrants(), Ttl: msg.GetTtl(), CreatedBy: by}
+	u := &modelv1.User{
+		Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Grants: msg.GetGrants(), Secrets: teams.SortedSecrets(msg.GetSecrets()),
+		Ttl: msg.GetTtl(), CreatedBy: by,
+	}
 	if u.GetTtl() == 0 {
 		u.Ttl = int64(ca.UserLifetime)
 	}

@@ -49,6 +49,9 @@ func Match(i *modelv1.Issuer, who *Identity) (*modelv1.User, error) {
 	}
 	var err error
 	u.Role, u.Grants, err = combineRoles(rules)
+	if u.GetRole() == supplier {
+		u.Secrets, err = combineSecrets(rules)
+	}
 	return u, err
 }
 
@@ -90,6 +93,7 @@ const (
 	operator  = modelv1.UserRole_USER_ROLE_OPERATOR
 	viewer    = modelv1.UserRole_USER_ROLE_VIEWER
 	rotator   = modelv1.UserRole_USER_ROLE_ROTATOR
+	supplier  = modelv1.UserRole_USER_ROLE_SUPPLIER
 	discovery = modelv1.UserRole_USER_ROLE_DISCOVERY
 )
 
@@ -110,6 +114,10 @@ func combineRoles(rules []*modelv1.LoginRule) (modelv1.UserRole, []*modelv1.Gran
 		return rotator, nil, nil
 	case has[operator]:
 		return operator, nil, nil
+	case has[supplier] && len(has) > 1:
+		return 0, nil, errors.New("its rules give the role supplier and another one, which no user can have together")
+	case has[supplier]:
+		return supplier, nil, nil
 	case has[viewer]:
 		return viewer, slices.DeleteFunc(grants, func(g *modelv1.Grant) bool { return g.GetRole() == viewer }), nil
 	case has[modelv1.UserRole_USER_ROLE_TEAM_OPERATOR]:
@@ -118,6 +126,22 @@ func combineRoles(rules []*modelv1.LoginRule) (modelv1.UserRole, []*modelv1.Gran
 		return modelv1.UserRole_USER_ROLE_TEAM_VIEWER, grants, nil
 	}
 	return discovery, nil, nil
+}
+
+// maxSecrets limits the secrets that the rules of one login name together. A token that gets more is refused.
+const maxSecrets = 100
+
+// combineSecrets returns the secrets of all rules, sorted.
+func combineSecrets(rules []*modelv1.LoginRule) ([]string, error) {
+	var names []string
+	for _, r := range rules {
+		names = append(names, r.GetSecrets()...)
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) > maxSecrets {
+		return nil, fmt.Errorf("its rules name %d secrets, and a login can supply at most %d", len(names), maxSecrets)
+	}
+	return names, nil
 }
 
 // highestGrants returns the highest role in each team, by the name of the team.

@@ -120,6 +120,8 @@ func TestALoginHasTheRolesOfAllItsRules(t *testing.T) {
 		"discovery": "discovery", "discovery rotator": "rotator", "viewer operator shop=operator": "operator", "rotator admin viewer": "admin",
 		"shop=viewer discovery": "team_viewer shop=viewer", "shop=operator bank=viewer shop=viewer": "team_operator bank=viewer shop=operator",
 		"viewer bank=viewer shop=operator": "viewer shop=operator", "rotator viewer": "refused", "rotator shop=viewer": "refused",
+		"supplier discovery": "supplier", "supplier operator viewer": "operator", "supplier admin": "admin",
+		"supplier viewer": "refused", "supplier shop=operator": "refused", "supplier rotator": "refused",
 	} {
 		issuer := &modelv1.Issuer{}
 		for text := range strings.FieldsSeq(roles) {
@@ -136,6 +138,29 @@ func TestALoginHasTheRolesOfAllItsRules(t *testing.T) {
 		if got != want || len(u.GetLogin().GetRules()) != len(issuer.GetRules()) {
 			t.Errorf("rules %q give %q by %q, %v; want %q", roles, got, u.GetLogin().GetRules(), err, want)
 		}
+	}
+}
+
+func TestASupplierHasTheSecretsOfItsMatchingRules(t *testing.T) {
+	t.Parallel()
+	issuer := &modelv1.Issuer{}
+	add := func(claims string, role modelv1.UserRole, secrets ...string) (string, error) {
+		issuer.Rules = append(issuer.Rules, &modelv1.LoginRule{Claims: claimsOf(claims), Role: role, Secrets: secrets})
+		u, err := Match(issuer, identityOf(t, logintest.Holders["person"]))
+		return strings.Join(u.GetSecrets(), " "), err
+	}
+	for _, tt := range [][3]string{{"groups=staff", "b c", "b c"}, {"groups=others", "d", "b c"}, {"groups=staff", "a b", "a b c"}} {
+		if got, err := add(tt[0], supplier, strings.Fields(tt[1])...); err != nil || got != tt[2] {
+			t.Errorf("with %q for %s: %q, %v; want %q", tt[1], tt[0], got, err, tt[2])
+		}
+	}
+	for n := 4; n <= maxSecrets+1; n++ {
+		if _, err := add("groups=staff", supplier, fmt.Sprint("key", n)); (err != nil) != (n > maxSecrets) {
+			t.Errorf("with %d secrets: %v, want at most %d accepted", n, err, maxSecrets)
+		}
+	}
+	if got, err := add("groups=staff", operator); err != nil || got != "" {
+		t.Errorf("an operator has the secrets %q, %v; want no list", got, err)
 	}
 }
 

@@ -38,6 +38,9 @@ func ruleText(r *modelv1.LoginRule) string {
 	for _, g := range r.GetGrants() {
 		roles = append(roles, enumText(g.GetRole().String(), "USER_ROLE_")+" in team "+g.GetTeam())
 	}
+	if len(r.GetSecrets()) > 0 {
+		roles = append(roles, "supplier of "+strings.Join(r.GetSecrets(), " "))
+	}
 	if len(roles) == 0 {
 		roles = []string{enumText(r.GetRole().String(), "USER_ROLE_")}
 	}

@@ -213,6 +213,7 @@ func (t *changeText) user(a, b *modelv1.User) {
 	for _, g := range b.GetGrants() {
 		t.addIf(a == nil, "%s in team %s", enumText(g.GetRole().String(), "USER_ROLE_"), g.GetTeam())
 	}
+	t.entries("secret", a.GetSecrets(), b.GetSecrets())
 	t.certificate(a.GetCurrent(), b.GetCurrent())
 }
 

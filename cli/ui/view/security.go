@@ -119,7 +119,7 @@ func userItems(s *state.Swarm, users []*modelv1.User) (items []item) {
 		if u.GetLogin() != nil {
 			kind = "login"
 		}
-		items = append(items, item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants()), Users: endOf(s, end), Unused: end <= s.Now})
+		items = append(items, item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants(), u.GetSecrets()...), Users: endOf(s, end), Unused: end <= s.Now})
 	}
 	return items
 }

@@ -2,6 +2,7 @@ package events
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,9 +21,11 @@ func (eb *eventBuilder) user(x id.ID, old, u *modelv1.User) {
 	switch {
 	case old == nil && u == nil: // created and removed at the same index
 	case old == nil:
-		eb.add(userEntry(x, u), "create", "", map[string]string{
-			"role": userRole(u), "by": u.GetCreatedBy(), "expires": expires(u),
-		})
+		attributes := map[string]string{"role": userRole(u), "by": u.GetCreatedBy(), "expires": expires(u)}
+		if len(u.GetSecrets()) > 0 {
+			attributes["secrets"] = strings.Join(u.GetSecrets(), " ")
+		}
+		eb.add(userEntry(x, u), "create", "", attributes)
 	case u == nil:
 		eb.add(userEntry(x, old), "remove", "", map[string]string{"role": userRole(old)})
 	default:

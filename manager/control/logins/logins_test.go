@@ -379,3 +379,28 @@ func TestEachNameOfAPersonEndsTheirLogins(t *testing.T) {
 		}
 	})
 }
+
+func TestTheRulesOfSuppliersNeedLevelFiveAndDifferInTheirSecrets(t *testing.T) {
+	allow := func(w *world, secrets ...string) error {
+		rule := &modelv1.LoginRule{Claims: map[string]string{"sub": "renew"}, Role: modelv1.UserRole_USER_ROLE_SUPPLIER, Secrets: secrets}
+		_, err := w.server.AddLoginRule(w.Ctx(), &controlv1.AddLoginRuleRequest{RequestId: swarmtest.NewRequestID(), Ref: "ci", Rule: rule})
+		return err
+	}
+	t.Run("level 4", func(t *testing.T) {
+		inWorld(t, 4, func(w *world) {
+			w.allow(w.spec())
+			w.want(allow(w, "a"), "the role supplier needs feature level 5")
+		})
+	})
+	inWorld(t, 5, func(w *world) {
+		w.allow(w.spec())
+		w.want(allow(w), "0 secrets")
+		for _, secrets := range [][]string{{"c"}, {"a", "b"}, {"b", "a"}} {
+			w.want(allow(w, secrets...), "")
+		}
+		w.want(w.login("renew"), "")
+		if u := slices.Collect(w.Snapshot().Users())[0]; len(u.GetLogin().GetRules()) != 2 || !slices.Equal(u.GetSecrets(), []string{"a", "b", "c"}) {
+			w.Errorf("login %v, want three secrets from two rules", u)
+		}
+	})
+}

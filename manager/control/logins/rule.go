@@ -24,11 +24,17 @@ const maxRules, maxRuleBytes = 1000, 512 << 10
 // AddLoginRule adds a rule to an issuer, unless it has an equal one.
 func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRequest) (*controlv1.AddLoginRuleResponse, error) {
 	asked := msg.GetRule()
-	rule := &modelv1.LoginRule{Id: id.New().Bytes(), Claims: asked.GetClaims(), Role: asked.GetRole(), Grants: asked.GetGrants()}
+	rule := &modelv1.LoginRule{
+		Id: id.New().Bytes(), Claims: asked.GetClaims(), Role: asked.GetRole(), Grants: asked.GetGrants(), Secrets: teams.SortedSecrets(asked.GetSecrets()),
+	}
 	a, err := s.editIssuer(ctx, msg, issuerID(msg.GetRef()), func(tx *store.Tx, i *modelv1.Issuer) error {
+		if err := teams.CheckRoleLevel(tx.Snapshot, rule.GetRole()); err != nil {
+			return err
+		}
 		var f faults.List
 		login.CheckRule(&f, i.GetSpec(), rule.GetClaims())
 		teams.ValidateRole(&f, rule.GetRole(), rule.GetGrants())
+		teams.ValidateSecrets(&f, rule.GetRole(), rule.GetSecrets())
 		if err := f.Err("rule of issuer " + i.GetSpec().GetName()); err != nil || equalRule(i, rule) != nil {
 			return err
 		}
@@ -60,9 +66,9 @@ func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRe
 
 // equalRule returns the rule of an issuer that differs from r only in its id, or nil.
 func equalRule(i *modelv1.Issuer, r *modelv1.LoginRule) *modelv1.LoginRule {
+	r = proto.CloneOf(r)
 	for _, other := range i.GetRules() {
-		if other.GetRole() == r.GetRole() && maps.Equal(other.GetClaims(), r.GetClaims()) &&
-			slices.EqualFunc(other.GetGrants(), r.GetGrants(), func(a, b *modelv1.Grant) bool { return proto.Equal(a, b) }) {
+		if r.Id = other.GetId(); proto.Equal(other, r) {
 			return other
 		}
 	}

@@ -54,7 +54,7 @@ func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
 			continue
 		}
 		detail := fmt.Sprintf("%s with certificates for %s", rpc.RoleName(u.GetRole()), display.Duration(life))
-		if u.GetRole() == modelv1.UserRole_USER_ROLE_ROTATOR { // a renewal would replace the certificate of its timer
+		if u.GetRole() == modelv1.UserRole_USER_ROLE_ROTATOR || u.GetRole() == modelv1.UserRole_USER_ROLE_SUPPLIER { // a renewal would replace the certificate of its timer
 			found = append(found, weakness(u.GetName(), detail+"; a timer needs them from one run to the next, so skip this user, or let the job log in")...)
 			continue
 		}

@@ -4,8 +4,11 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -21,7 +24,7 @@ func HasGrant(grants []*modelv1.Grant, t *modelv1.Team) bool {
 // ValidateRole checks the role of a new user or of a rule for logins, and its roles in teams.
 func ValidateRole(f *faults.List, role modelv1.UserRole, grants []*modelv1.Grant) {
 	if len(grants) == 0 {
-		f.Check(rpc.IsRole(role), "role %v: want discovery, viewer, operator, rotator or admin", role)
+		f.Check(rpc.IsRole(role), "role %v: want discovery, viewer, operator, supplier, rotator or admin", role)
 		return
 	}
 	f.Check(len(grants) <= MaxGrants, "%d teams: at most %d", len(grants), MaxGrants)
@@ -36,6 +39,37 @@ func ValidateRole(f *faults.List, role modelv1.UserRole, grants []*modelv1.Grant
 		named[g.GetTeam()] = true
 	}
 	f.Check(role == want, "role %v: with these teams, want %v", role, want)
+}
+
+// maxSecrets limits the secrets of a supplier or of its rule. The leader refuses more.
+const maxSecrets = 20
+
+// ValidateSecrets checks the secrets that a new user or a rule names. They need not exist.
+func ValidateSecrets(f *faults.List, role modelv1.UserRole, names []string) {
+	if role != modelv1.UserRole_USER_ROLE_SUPPLIER {
+		f.Check(len(names) == 0, "role %s: only a supplier has a list of secrets", rpc.RoleName(role))
+		return
+	}
+	f.Check(len(names) > 0 && len(names) <= maxSecrets, "%d secrets: want 1 to %d for a supplier", len(names), maxSecrets)
+	for _, name := range names[:min(len(names), maxSecrets)] {
+		filespec.ValidateName(f, name)
+	}
+}
+
+// SortedSecrets returns the names as a user or a rule stores them: sorted, and each one once.
+func SortedSecrets(names []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// CheckRoleLevel returns an error if the feature level of the swarm lacks the role.
+func CheckRoleLevel(snap *store.Snapshot, role modelv1.UserRole) error {
+	switch has := snap.FeatureLevel(); {
+	case role == modelv1.UserRole_USER_ROLE_DISCOVERY && has < featurelevel.Second:
+		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
+	case role == modelv1.UserRole_USER_ROLE_SUPPLIER && has < featurelevel.Fifth:
+		return request.RefuseLevel("the role supplier needs", featurelevel.Fifth, has)
+	}
+	return nil
 }
 
 // Hold returns an error if the team of a grant does not exist. The transaction then conflicts with the removal of one.

@@ -46,7 +46,7 @@ var openMethods = map[string]string{
 	"Exec": `start {ref: "shop_web" command: "sh"}`, "CopyFrom": `ref: "shop_web" path: "/a"`, "CopyTo": `start {ref: "shop_web" path: "/a"}`,
 	"CreateNetwork": `spec {name: "shop_new"}`, "ListNetworks": "", "GetNetwork": `ref: "front"`, "RemoveNetwork": `ref: "shop_idle"`,
 	"CreateSecret": `spec {name: "shop_new"} data: "a"`, "ListSecrets": "", "GetSecret": `ref: "shop_key"`, "UpdateSecret": `ref: "shop_key" version: KEY_VERSION`,
-	"RotateSecret": `ref: "shop_key" data: "a"`, "RemoveSecret": `ref: "shop_idle"`,
+	"RotateSecret": `ref: "shop_key" data: "a" | ref: "shop_key" data: "\0" if_changed: true`, "GetSecretRotation": `ref: "shop_key"`, "RemoveSecret": `ref: "shop_idle"`,
 	"CreateConfig": `spec {name: "shop_new"} data: "a"`, "ListConfigs": "", "GetConfig": `ref: "shop_conf"`, "UpdateConfig": `ref: "shop_conf" version: CONF_VERSION`,
 	"RotateConfig": `ref: "shop_conf" data: "a"`, "RemoveConfig": `ref: "shop_idle"`,
 	"CreateVolume": `name: "shop_new" node: "dev02"`, "ListVolumes": "", "GetVolume": `ref: "shop_data"`, "RemoveVolume": `ref: "shop_data"`,
