@@ -31,6 +31,11 @@ type Rollout struct {
 	// SpreadsTarget is true if slots of other revisions may take the target revision. That continues after an update, for
 	// the slots that it has skipped or in which it has tolerated a failure.
 	SpreadsTarget bool
+	// Canaries is the number of slots that may leave the current revision before a promotion. It limits SpreadsTarget, and the
+	// rollout cannot complete. 0 means no limit.
+	Canaries uint64
+	// AwaitsPromotion is true while the canaries have passed their monitoring. The rollout stays in progress.
+	AwaitsPromotion bool
 	// Policy applies to the rollout and to drains. It is never nil.
 	Policy *modelv1.UpdateConfig
 	// Role is that of a new task in a handover, if the nodes can hold one. INCUMBENT means that the old task stops first.
@@ -56,6 +61,10 @@ func Of(s *modelv1.Service) (r Rollout) {
 		r.Kind = Moves
 	}
 	r.SpreadsTarget = !r.Paused && r.Kind != Moves
+	if s.GetTarget() != s.GetCurrent() { // the record keeps the number after a rollback, for a second one
+		r.Canaries = s.GetCanaries()
+	}
+	r.AwaitsPromotion = r.Canaries > 0 && r.InProgress && s.GetUpdate().GetWaitsSince() != 0
 	if r.Policy = s.GetSpec().GetUpdate(); r.Kind == Rollback {
 		r.Policy = s.GetSpec().GetRollback()
 	}

@@ -35,3 +35,15 @@ func TestMovesDoNotSpreadTheTarget(t *testing.T) {
 		t.Errorf("got %+v, want moves that leave each slot its revision", got)
 	}
 }
+
+func TestCanariesCountWhileTargetAndCurrentDiffer(t *testing.T) {
+	t.Parallel()
+	s := &modelv1.Service{Current: 1, Target: 2, Canaries: 3, Update: &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING, WaitsSince: 1}}
+	if got := Of(s); got.Canaries != 3 || !got.AwaitsPromotion || !got.InProgress {
+		t.Errorf("got %+v, want an update in progress with 3 canaries that wait", got)
+	}
+	s.Target = 1
+	if got := Of(s); got.Canaries != 0 || got.AwaitsPromotion {
+		t.Errorf("got %+v on the way back, want no canaries", got)
+	}
+}

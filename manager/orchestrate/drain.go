@@ -47,10 +47,12 @@ func (p *planner) lingers(t *Task, n Node) bool {
 }
 
 // BestProspect returns the prospect of a task of s with the given revision that must leave its node: that of the best revision which its
-// successor can have.
+// successor can have. Before a promotion, no slot can count on the target.
 func BestProspect(s *modelv1.Service, revision uint64, prospect func(revision uint64) Prospect) Prospect {
 	own := prospect(revision)
-	if own == HasNode || revision == s.GetTarget() || !rollout.Of(s).SpreadsTarget {
+	r := rollout.Of(s)
+	spreads := r.SpreadsTarget && r.Canaries == 0
+	if own == HasNode || revision == s.GetTarget() || !spreads {
 		return own
 	}
 	return max(own, prospect(s.GetTarget()))

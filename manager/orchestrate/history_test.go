@@ -22,6 +22,8 @@ type history struct {
 	Situation
 	t    *rapid.T
 	made int
+	// canaries is the number of canaries of each update.
+	canaries uint64
 	// faults has the state in which the tasks of a broken revision end, or PENDING if they find no node.
 	faults map[uint64]taskstate.State
 	// deleted has the tasks that a history of 1 would not contain.
@@ -263,7 +265,10 @@ func (h *history) edit(change func(s *modelv1.Service, now int64)) {
 }
 
 func (h *history) revise(fault taskstate.State) {
-	h.edit(func(s *modelv1.Service, now int64) { Revise(s, s.GetLastRevision()+1, now) })
+	h.edit(func(s *modelv1.Service, now int64) {
+		Revise(s, s.GetLastRevision()+1, now)
+		SetCanaries(s, h.canaries)
+	})
 	h.faults[h.Service.GetTarget()] = fault
 }
 

@@ -29,6 +29,7 @@
 //   - No slot gets a turn while as many slots of its queue as the parallelism are in progress, and no task stops for a
 //     held successor while as many slots are interrupted.
 //   - A new task has the target revision or that of its slot.
+//   - While an update has canaries, only so many slots leave the current revision, and the update does not complete.
 //   - Deleting ended tasks that the result does not list as Needed changes no plan.
 //   - If the state is already as desired, the plan is empty.
 package orchestrate
@@ -153,6 +154,7 @@ func newPlanner(s Situation) *planner {
 // planService plans a service whose tasks run until they are stopped.
 func (p *planner) planService() {
 	p.selectSlots()
+	p.selectCanaries()
 	p.removeUnwanted()
 	if p.rollout.Kind == rollout.Moves {
 		p.advanceMoves()

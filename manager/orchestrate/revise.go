@@ -13,11 +13,15 @@ import (
 // s; now is Unix nanoseconds of log time. Previous becomes the current revision, so a
 // rollback skips the target of a failed update. A new service has no current revision and
 // gets no update. The revision of a job applies to its next run, so a job has no updates.
+// An update that overtakes one with canaries keeps their number.
 func Revise(s *modelv1.Service, revision uint64, now int64) {
 	s.LastRevision = max(s.GetLastRevision(), revision)
 	if s.GetCurrent() == 0 || servicemode.IsJob(s.GetSpec()) {
 		s.Current, s.Target = revision, revision
 		return
+	}
+	if s.GetTarget() == s.GetCurrent() {
+		s.Canaries = 0
 	}
 	if s.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED && s.GetTarget() < s.GetCurrent() {
 		s.Current = s.GetTarget() // the operator has left the newer one, so a failed update must not return to it

@@ -93,6 +93,7 @@ func (p *planner) sortByWorth(slots []*plannedSlot) {
 		}
 	}
 	interleave(staying, paths, 0)
+	p.preferCanaries(staying)
 	copy(slots, slices.Concat(staying, leaving, idle))
 }
 

@@ -15,6 +15,8 @@ type plannedSlot struct {
 	node   id.ID
 	tasks  []Task // oldest first
 	wanted bool
+	// canary is true if the slot may leave the current revision before the promotion.
+	canary bool
 
 	// stopping is true if the container of a task that must end may still run.
 	stopping bool

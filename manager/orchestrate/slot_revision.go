@@ -14,7 +14,7 @@ import (
 func (p *planner) nextRevision(s *plannedSlot) uint64 {
 	preferred, other := p.ownRevision(s), p.svc.GetTarget()
 	switch {
-	case preferred == other || !p.rollout.SpreadsTarget:
+	case preferred == other || !p.spreadsTo(s):
 		return preferred
 	case p.trustsTarget(s):
 		preferred, other = other, preferred
@@ -35,12 +35,13 @@ func (p *planner) successorRevision(s *plannedSlot) uint64 {
 	return p.nextRevision(s)
 }
 
-// ownRevision returns the revision of s. A new slot of a replicated service begins with the target, unless the update is paused.
+// ownRevision returns the revision of s. A new slot of a replicated service begins with the target, unless the update is paused
+// or spares it.
 func (p *planner) ownRevision(s *plannedSlot) uint64 {
 	switch {
 	case s.Incumbent != nil:
 		return cmp.Or(p.fallback(s), s.Incumbent.Revision)
-	case !p.rollout.SpreadsTarget || p.global():
+	case !p.spreadsTo(s) || p.global():
 		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
 	}
 	return p.svc.GetTarget()
@@ -53,7 +54,7 @@ func (p *planner) fallback(s *plannedSlot) uint64 {
 	if !p.rollout.Paused || p.rollout.Kind != rollout.Update || t.Observed != taskstate.Rejected || !t.NeverStarted() {
 		return 0
 	}
-	if revision := t.Memory.GetFallbackRevision(); !p.lacksPins(revision) {
+	if revision := t.Memory.GetFallbackRevision(); !p.lacksPins(revision) && !p.spared(s) {
 		return revision
 	}
 	return 0

@@ -8,14 +8,15 @@ import (
 
 // outdated reports whether the update has yet to give s the target revision.
 func (p *planner) outdated(s *plannedSlot) bool {
-	return s.Incumbent != nil && s.Incumbent.Revision != p.svc.GetTarget() && p.rollout.SpreadsTarget
+	return s.Incumbent != nil && s.Incumbent.Revision != p.svc.GetTarget() && p.spreadsTo(s)
 }
 
 // monitored reports whether the update or the move in progress judges t. The revision of an update is new, so its older
-// tasks are from before a pause, and count unless they ended then. Those of a rollback or a move can be much older.
+// tasks are from before a pause, and count unless they ended then. Those of a rollback or a move can be much older,
+// except for canaries to which a second rollback returns.
 func (p *planner) monitored(t *Task) bool {
 	start := p.svc.GetUpdate().GetStartedAt()
-	continued := p.rollout.Kind == rollout.Update && t.Until() > start
+	continued := (p.rollout.Kind == rollout.Update || p.rollout.Canaries > 0) && t.Until() > start
 	return t.Revision == p.svc.GetTarget() && t.Desired < taskstate.Remove && (t.CreatedAt >= start || continued)
 }
 
@@ -85,6 +86,9 @@ func (p *planner) attemptProgress(t *Task) progress {
 
 // updatePace is updateProgress for the parallelism. A task that must leave its node gets its turn from the drain.
 func (p *planner) updatePace(s *plannedSlot) progress {
+	if p.spared(s) {
+		return done
+	}
 	now := p.updateProgress(s)
 	if s.Incumbent.Leaves() || p.onlyLacksNode(s) {
 		now = postponed

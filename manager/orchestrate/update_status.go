@@ -60,16 +60,16 @@ func (p *planner) proves(t *Task) bool {
 }
 
 // tooManyFailures returns a failed task if the share of slots with a failure exceeds what the update policy
-// tolerates, otherwise nil.
+// tolerates, otherwise nil. Spared slots do not count.
 func (p *planner) tooManyFailures() (first *Task) {
-	failed := 0
-	for _, s := range p.wanted {
+	failed, slots := 0, p.updatedSlots()
+	for _, s := range slots {
 		if s.failure != nil {
 			failed, first = failed+1, cmp.Or(first, s.failure)
 		}
 	}
 	c := p.rollout.Policy
-	if c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(p.wanted)) <= c.GetMaxFailureRatio() {
+	if c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(slots)) <= c.GetMaxFailureRatio() {
 		return nil
 	}
 	return first
@@ -102,19 +102,21 @@ func failureText(s taskstate.State) string {
 }
 
 func (p *planner) setStatus(state modelv1.UpdateState, message string) {
-	p.editService(func(s *modelv1.Service) { s.Update.State, s.Update.Message = state, message })
+	p.editService(func(s *modelv1.Service) { s.Update.State, s.Update.Message, s.Update.WaitsSince = state, message, 0 })
 }
 
 // complete ends the update when it has handled every slot, and the monitoring time of the last new task is over. Without
-// evidence, the update lasts while a task can still give it, and then fails.
+// evidence, the update lasts while a task can still give it, and then fails. An update with canaries waits instead of ending.
 func (p *planner) complete() {
 	var last, behind int64
 	var failure *Task
-	for _, s := range p.wanted {
+	slots := p.updatedSlots()
+	for _, s := range slots {
 		if failure = cmp.Or(failure, s.failure); p.skipped(s) {
 			continue
 		}
 		if now := p.updateProgress(s); now != done && (now != postponed || !p.proven) {
+			p.endWait()
 			return
 		}
 		if p.outdated(s) {
@@ -124,9 +126,12 @@ func (p *planner) complete() {
 	}
 	switch {
 	case len(p.result.Slots) > 0: // surplus slots can have old tasks until their removal is committed
-	case p.monitors(last), !p.proven && slices.ContainsFunc(p.wanted, p.mayProve):
+	case p.monitors(last), !p.proven && slices.ContainsFunc(slots, p.mayProve):
+		p.endWait()
 	case !p.proven && failure != nil:
 		p.fail(failure)
+	case p.rollout.Canaries > 0:
+		p.beginWait()
 	case p.rollout.Kind == rollout.Rollback:
 		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed"+describeBehind(behind))
 	default:

@@ -82,6 +82,8 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 		return "it is global"
 	case update.Paused:
 		return "its update is paused"
+	case update.AwaitsPromotion:
+		return "its canaries wait for a promotion"
 	case update.InProgress, svc.GetCurrent() != svc.GetTarget():
 		return "it is being updated"
 	case slices.ContainsFunc(r.snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),

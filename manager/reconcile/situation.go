@@ -110,11 +110,7 @@ func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
 
 // pinsAnew reports whether the target revision pins a volume that the given one does not.
 func (sp *servicePlanner) pinsAnew(number uint64) bool {
-	return slices.ContainsFunc(sp.template(sp.service.GetTarget()).GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return volumespec.IsPinned(m) && !slices.ContainsFunc(sp.template(number).GetContainer().GetMounts(), func(own *modelv1.Mount) bool {
-			return volumespec.IsPinned(own) && own.GetSource() == m.GetSource()
-		})
-	})
+	return volumespec.NewPin(sp.template(number), sp.template(sp.service.GetTarget())) != nil
 }
 
 // planTask returns the fields of t that planning needs.
