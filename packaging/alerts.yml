@@ -90,6 +90,10 @@ groups:
         for: 5m
         annotations:
           summary: The certificate of a task on {{ $labels.instance }} is not renewed, or its program has not learned of the renewal. The command ctl service cert ls shows the reason.
+      - alert: SkepCanaryWaits
+        expr: max by (service) (skep_cluster_canary_age_seconds) > 86400
+        annotations:
+          summary: Service {{ $labels.service }} has had a canary for more than a day, and its secrets cannot be rotated. Run ctl service promote or ctl service rollback.
       - alert: SkepRootRotationWaits
         expr: time() - max by (kind, name) (skep_ca_rotation_waiting_since_timestamp_seconds) > 86400
         annotations:

@@ -134,3 +134,14 @@ tests:
         eval_time: 60m
         exp_samples:
           - {labels: '{alertname="SkepNodeSick",node="dev03",cause="disk"}', value: 1}
+
+  - name: one canary is older than a day, and another one is new
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_cluster_canary_age_seconds{job="skep",instance="a",service="web"}', values: 85000+60x62}
+      - {series: 'skep_cluster_canary_age_seconds{job="skep",instance="a",service="api"}', values: 0+60x62}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepCanaryWaits",service="web"}', value: 1}

@@ -75,6 +75,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
+	// CanaryAges has the seconds since the start of each update that needs a promotion, by the name of its service.
+	CanaryAges map[string]int
 	// ScheduledJobs has the jobs with a schedule, by name.
 	ScheduledJobs map[string]ScheduledJob
 	// UntrustedServices counts the services whose current settings have an image that the rules for images do not trust.
@@ -107,6 +109,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	lost := c.nodes(snap, now)
 	c.MissingTasks, c.UntrustedServices = missingTasks(snap, lost), untrustedServices(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
+	c.CanaryAges = canaryAges(snap, now)
 	var states [1024 / 32]int // states are multiples of 32
 	unknown := 0
 	for t := range snap.Tasks() {
