@@ -102,7 +102,7 @@ func Named(t Target, name string) *Action {
 func all(t Target) []*Action {
 	switch {
 	case t.Service != nil:
-		return []*Action{rollBack, scale, restart, removeService}
+		return []*Action{promote, rollBack, scale, restart, removeService}
 	case t.Node != nil:
 		return []*Action{activate, drain, pause, removeNode}
 	}

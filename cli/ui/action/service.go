@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -53,6 +54,8 @@ var restart = &Action{
 		p.Number = v.GetTemplate().GetForce() + 1 // from the form, so that a double click sends the same request twice
 		if p.Effects = replacement(v.Wanted(), v.Spec().GetUpdate()); v.IsJob() {
 			p.Effects = []Effect{{Moves, "A new run starts."}}
+		} else if n := v.Canaries(); n > 0 {
+			p.Effects = append(replacement(min(n, v.Wanted()), v.Spec().GetUpdate()), Effect{Fact, "Only the canaries restart before the promotion."})
 		}
 		return p
 	}),
@@ -85,6 +88,23 @@ var rollBack = &Action{
 func setRollback(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
 	req.Rollback = true
 	return nil
+}
+
+var promote = &Action{
+	Name: "promote", Label: "Promote", Need: rpcv1.Need_NEED_OPERATE,
+	applies: func(t Target) bool { return stays(t) && t.Service.AwaitsPromotion() },
+	Plan: fixed(func(t Target) Plan {
+		v := t.Service
+		return Plan{
+			Question: fmt.Sprintf("Give version %s to all tasks of %s?", summary.ServiceVersion(v), v.Name), Verb: "Promote", Command: "ctl service promote " + v.Name,
+			Version: version(v), Number: v.GetService().GetTarget(), // the managers refuse a revision that the user has not seen
+			Effects: replacement(max(0, v.Wanted()-v.Canaries()), rollout.Of(v.GetService()).Policy),
+		}
+	}),
+	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		_, err := api.PromoteService(ctx, &controlv1.PromoteServiceRequest{RequestId: f.RequestID, Ref: t.Service.ID(), Revision: f.Number})
+		return nil, err
+	},
 }
 
 var removeService = &Action{

@@ -80,6 +80,12 @@ func (s *Service) Paused() bool {
 	return rollout.Of(s.GetService()).Paused
 }
 
+// Canaries returns the number of slots that an update changes before its promotion, or 0 if it needs none.
+func (s *Service) Canaries() int { return int(rollout.Of(s.GetService()).Canaries) }
+
+// AwaitsPromotion reports whether the canaries have passed their monitoring.
+func (s *Service) AwaitsPromotion() bool { return rollout.Of(s.GetService()).AwaitsPromotion }
+
 // In returns the slots that are in one of the phases.
 func (s *Service) In(phases ...Phase) []*Slot {
 	return Where(s.Slots, func(slo *Slot) bool { return slices.Contains(phases, slo.Phase) })

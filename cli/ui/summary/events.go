@@ -131,6 +131,8 @@ func describeService(e state.Event) (Kind, string) {
 		return Success, "finished its " + strings.TrimSuffix(action, "-completed")
 	case "update-paused", "rollback-paused":
 		return Failed, cmp.Or(e.GetReason(), "is paused")
+	case "canary-passed":
+		return Success, "has a canary that waits for its promotion"
 	case "rollback-started":
 		return Warning, because("is being rolled back", e)
 	case "run-completed":
@@ -155,6 +157,11 @@ func serviceEdit(e state.Event) string {
 		parts = append(parts, "set to version "+Version(e.Attribute("image.new")))
 	case e.Attribute("revision.new") != "":
 		parts = append(parts, "set to replace its tasks")
+	case e.Attribute("canaries.new") == "0":
+		parts = append(parts, "promoted")
+	}
+	if n := e.Attribute("canaries.new"); n != "" && n != "0" {
+		parts = append(parts, "canaries set to "+n)
 	}
 	return cmp.Or(strings.Join(parts, ", "), "changed")
 }

@@ -59,6 +59,11 @@ func update(s *state.Service) string {
 	if moves := len(s.GetService().GetMoves()); moves > 0 {
 		return "It moves " + Count(moves, "task") + " to other nodes."
 	}
+	if n := min(s.Canaries(), s.Wanted()); s.AwaitsPromotion() {
+		return fmt.Sprintf("Version %s runs in %s of %s as a canary, and waits for its promotion.", ServiceVersion(s), Number(n), Count(s.Wanted(), "task"))
+	} else if n > 0 {
+		return fmt.Sprintf("Version %s starts in %s of %s as a canary.", ServiceVersion(s), Number(n), Count(s.Wanted(), "task"))
+	}
 	how := "updated"
 	if s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
 		how = "rolled back"

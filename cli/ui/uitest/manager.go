@@ -194,6 +194,11 @@ func (m *Manager) UpdateService(_ context.Context, q *controlv1.UpdateServiceReq
 	return change[controlv1.UpdateServiceResponse](m, q)
 }
 
+// PromoteService implements the Control service.
+func (m *Manager) PromoteService(_ context.Context, q *controlv1.PromoteServiceRequest, _ ...grpc.CallOption) (*controlv1.PromoteServiceResponse, error) {
+	return change[controlv1.PromoteServiceResponse](m, q)
+}
+
 // RemoveService implements the Control service.
 func (m *Manager) RemoveService(_ context.Context, q *controlv1.RemoveServiceRequest, _ ...grpc.CallOption) (*controlv1.RemoveServiceResponse, error) {
 	return change[controlv1.RemoveServiceResponse](m, q)

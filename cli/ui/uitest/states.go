@@ -103,6 +103,18 @@ func Failing() *Swarm {
 	return s
 }
 
+// Canary returns the shop with a canary of shop_web that has waited for an hour.
+func Canary() *Swarm {
+	s := Healthy()
+	v := s.Service("shop_web")
+	v.PreviousTemplate = &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: v.GetTemplate().GetContainer().GetImage()}}
+	v.Template.Container.Image, v.Service.Target, v.Service.Canaries = image("shop_web", "4.19.0"), 2, 1
+	v.Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: Ago(61 * time.Minute), WaitsSince: Ago(time.Hour)}
+	s.Replace("shop_web", 1, "w01", taskstate.Running, Ago(61*time.Minute))
+	s.Event(Ago(time.Hour), "service", "canary-passed", "shop_web", "")
+	return s
+}
+
 // Silent returns the shop 2 s after its manager m1 has lost its power.
 func Silent() *Swarm {
 	s := Healthy()

@@ -80,7 +80,7 @@ func Service(r Request) *Page {
 		return NotFound(r, "service "+r.Ref)
 	}
 	body := servicePage{
-		Why: newWhy(r, urgency(svc) < urgencyOf(iconMove)), Blocks: blocks(s, svc, r.Details), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
+		Why: newWhy(r, needsOperator(svc)), Blocks: blocks(s, svc, r.Details), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
 		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: strings.Join(atMost(r.Output.Warnings, 1), ""),
 		LogPath: "/logs?" + url.Values{"in": {svc.Name}}.Encode(), Command: r.command("ctl service ps " + svc.Name),
 	}
@@ -94,6 +94,11 @@ func Service(r Request) *Page {
 		h.Path = append(h.Path, link{Text: svc.Stack, Path: stackPath(svc.Stack)})
 	}
 	return r.page("service", "/", svc.Name, h, body)
+}
+
+// needsOperator reports whether a service has a fault. A canary that only waits is none.
+func needsOperator(s *state.Service) bool {
+	return s.Trouble != state.NoTrouble || len(s.In(state.Lost)) > 0
 }
 
 // newWhy returns nil if there are no findings. urgent is true if the object needs an operator.

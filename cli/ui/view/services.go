@@ -129,6 +129,8 @@ func serviceIcon(s *state.Service) icon {
 		return iconWait
 	case s.Trouble != state.NoTrouble, len(s.In(state.Lost)) > 0:
 		return iconBad
+	case s.AwaitsPromotion():
+		return iconWait
 	case s.Updating(), s.GetService().GetRemoving(), s.Up() < s.Wanted():
 		return iconMove
 	case s.Wanted() == 0 && !s.IsJob():
@@ -188,6 +190,8 @@ func serviceNote(s *state.Service) string {
 		return summary.Trouble(s)
 	case s.Trouble == state.TaskFails:
 		return summary.Slot(worst[0]) + " on " + worst[0].Failure.GetNodeName()
+	case s.AwaitsPromotion() && s.Trouble == state.NoTrouble:
+		return "canary waits for its promotion"
 	case s.Updating() && s.Trouble == state.NoTrouble:
 		return summary.Number(len(s.In(state.Running))) + " of " + summary.Number(s.Wanted()) + " updated"
 	case len(worst) > 0 && worst[0].Phase < state.Outdated:
