@@ -186,6 +186,9 @@ func (s *Swarm) UpdateService(_ context.Context, q *controlv1.UpdateServiceReque
 	}
 	svc.Target = svc.Current
 	s.updateTasks(v)
+	if q.GetCanaries() > 0 {
+		awaitPromotion(svc, q.GetCanaries())
+	}
 	s.notifyWatches()
 	svc.Meta.Version = s.index
 	resp := &controlv1.UpdateServiceResponse{Id: svc.Id, Version: s.index}

@@ -117,6 +117,9 @@ func (g *Group) Add(services ...progress.Member) {
 // Result reports whether the service with the name has converged, or will not without a change.
 func (g *Group) Result(name string) (converged, failed bool) { return g.progress.Result(name) }
 
+// HasCanaries reports whether the update of the service with the name needs a promotion.
+func (g *Group) HasCanaries(name string) bool { return g.progress.HasCanaries(name) }
+
 // WaitUntil shows the progress until enough returns true. Its caller has more to do, so a timeout does not say that the
 // operation continues in the background.
 func (g *Group) WaitUntil(ctx context.Context, enough func() bool) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -204,7 +205,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 	svc := v.GetService()
 	out := swarm.Service{
 		ID: idText(svc.GetId()), Meta: dockerMeta(svc.GetMeta()), Spec: storedSpec(v, v.GetTemplate(), defaults),
-		UpdateStatus:  dockerUpdateStatus(svc.GetUpdate()),
+		UpdateStatus:  dockerUpdateStatus(svc),
 		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: v.GetDesired(), CompletedTasks: v.GetCompleted()},
 	}
 	spelled := spellingOf(v)
@@ -237,11 +238,16 @@ func networksOf(t *modelv1.TaskTemplate) (refs []*controlv1.NetworkRef) {
 	return refs
 }
 
-func dockerUpdateStatus(u *modelv1.UpdateStatus) *swarm.UpdateStatus {
+// dockerUpdateStatus shows an update that waits for a promotion as paused, so that clients stop waiting for it.
+func dockerUpdateStatus(svc *modelv1.Service) *swarm.UpdateStatus {
+	u := svc.GetUpdate()
 	if u.GetState() == modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
 		return nil
 	}
 	out := &swarm.UpdateStatus{State: updateStates[u.GetState()], Message: u.GetMessage()}
+	if rollout.Of(svc).AwaitsPromotion {
+		out.State, out.Message = swarm.UpdateStatePaused, "the canaries wait for: ctl service promote "+svc.GetSpec().GetName()
+	}
 	if u.GetStartedAt() != 0 {
 		out.StartedAt = new(timeOf(u.GetStartedAt()))
 	}

@@ -218,7 +218,7 @@ func (m *groupMember) state(pulls bool) string {
 	case m.err != nil:
 		return "failed: " + formatter.Cut(strings.Join(strings.Fields(m.err.Error()), " "), maxErrorWidth)
 	case m.stable:
-		return "converged"
+		return cmp.Or(m.report.promotion, "converged")
 	case m.report.Converged:
 		return m.report.missing(pulls) + "; waiting to verify that they are stable"
 	}

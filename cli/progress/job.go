@@ -122,6 +122,9 @@ func (j *jobProgress) head(r Report) []Line {
 
 // successLine returns the last line after the service has converged.
 func (r Report) successLine() []Line {
+	if r.promotion != "" {
+		return []Line{{Text: "verify: The " + r.promotion}}
+	}
 	switch {
 	case r.job == nil:
 		return []Line{{Text: "verify: Service converged"}}

@@ -101,6 +101,8 @@ type Report struct {
 	// tasks contains the ids of the tasks that are done. The service is stable while they
 	// stay the same.
 	tasks string
+	// promotion is the result of promotionText.
+	promotion string
 	// job is nil for a service that is no job.
 	job *jobProgress
 }
@@ -134,6 +136,7 @@ func (v *View) Report() Report {
 	}
 	state := svc.GetUpdate().GetState()
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
+	r.promotion = promotionText(svc)
 	surplus := v.slots(&r)
 	r.Converged = r.Done >= r.Total && !surplus
 	if rollout.Of(svc).InProgress {
@@ -153,7 +156,8 @@ func (v *View) Report() Report {
 	}
 	switch state {
 	case modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
-		r.Converged = false
+		r.Converged = r.Converged && rollout.Of(svc).AwaitsPromotion
+		r.Monitored = r.Converged && !v.failedSince()
 	case modelv1.UpdateState_UPDATE_STATE_COMPLETED:
 		r.Monitored = !v.failedSince() // with --update-failure-action continue, an update completes although its tasks fail
 		// A task does not run on its next node, see package orchestrate.
@@ -206,6 +210,7 @@ func (v *View) failedSince() bool {
 // should still run.
 func (v *View) slots(r *Report) (surplus bool) {
 	groups := v.currentTasks()
+	maps.DeleteFunc(groups, v.spared)
 	keys := slices.SortedFunc(maps.Keys(groups), formatter.CompareNatural)
 	wanted, done, serving := len(groups), map[string]bool{}, v.servingSlots()
 	for _, k := range keys {
@@ -223,7 +228,7 @@ func (v *View) slots(r *Report) (surplus bool) {
 	}
 	r.Total = uint64(wanted)
 	if mode := v.service.GetService().GetSpec().GetReplicated(); mode != nil {
-		r.Total = mode.GetReplicas()
+		r.Total = min(mode.GetReplicas(), cmp.Or(v.canaries(), mode.GetReplicas()))
 	} else {
 		r.Total = max(r.Total, v.service.GetDesired())
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -49,6 +50,10 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 			det.Field("Started", since(io, u.GetStartedAt()))
 			det.Field("Completed", since(io, u.GetCompletedAt()))
 			det.Field("Message", u.GetMessage())
+			if n := rollout.Of(svc).Canaries; n > 0 {
+				det.Field("Canaries", fmt.Sprint(n))
+				det.Field("Passed", since(io, u.GetWaitsSince()))
+			}
 		})
 	}
 	d.Block("Placement", func(det *formatter.Details) { prettyPlacement(det, tpl.GetPlacement()) })

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -164,6 +165,9 @@ type updateStatus struct {
 	StartedAt   *time.Time `json:",omitempty"`
 	CompletedAt *time.Time `json:",omitempty"`
 	Message     string
+	// Canaries is the number of slots that the update changes before its promotion, for which it has waited since WaitsSince.
+	Canaries   uint64     `json:",omitempty"`
+	WaitsSince *time.Time `json:",omitempty"`
 }
 
 func newObject(v *controlv1.ServiceView) object {
@@ -187,7 +191,8 @@ func newObject(v *controlv1.ServiceView) object {
 	}
 	if u := svc.GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
 		o.UpdateStatus = &updateStatus{State: updateState(u.GetState()), StartedAt: formatter.Time(u.GetStartedAt()),
-			CompletedAt: formatter.Time(u.GetCompletedAt()), Message: u.GetMessage()}
+			CompletedAt: formatter.Time(u.GetCompletedAt()), Message: u.GetMessage(),
+			Canaries: rollout.Of(svc).Canaries, WaitsSince: formatter.Time(u.GetWaitsSince())}
 	}
 	return o
 }

@@ -29,7 +29,7 @@ func update(s *iostreams.Streams) *cli.Command {
 		Name:      "update",
 		Usage:     "change a service",
 		ArgsUsage: "SERVICE",
-		Flags:     append(spec.UpdateFlags(), converge.Flags()...),
+		Flags:     append(append(spec.UpdateFlags(), canaryFlag()), converge.Flags()...),
 		Before:    oneService,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			if c.Bool("rollback") {
@@ -45,6 +45,9 @@ func update(s *iostreams.Streams) *cli.Command {
 					return err
 				}
 				if err := checkFeatureLevel(ctx, c, api); err != nil {
+					return err
+				}
+				if req.Canaries, err = readCanaries(ctx, c, api, "canary"); err != nil {
 					return err
 				}
 				if req.LatestDefaults = c.IsSet("defaults"); req.LatestDefaults && c.String("defaults") != "latest" {

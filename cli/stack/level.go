@@ -16,6 +16,9 @@ import (
 // checkLevel adds a fault for each service with a setting that the swarm cannot run yet. It leaves out an empty entrypoint
 // with a warning instead: Docker Swarm ignores it, so stacks that have one must stay deployable during an upgrade.
 func (d *deployment) checkLevel(ctx context.Context) error {
+	if err := d.checkCanaries(ctx); err != nil {
+		return err
+	}
 	for _, s := range d.Services {
 		setting := featurelevel.FourthLevelSetting(s.Template)
 		if setting == "" {

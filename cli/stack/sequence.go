@@ -20,11 +20,14 @@ type sequence struct {
 	done map[string]bool
 	// givenUp has the failed service because of which a service is not deployed, by the name of the latter.
 	givenUp map[string]string
+	// postponed has in the same way the service whose promotion must come first.
+	postponed map[string]string
 }
 
 // apply does the actions and, without --detach, waits until all services have converged.
 func (d *deployment) apply(ctx context.Context, actions []action) error {
-	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions, done: map[string]bool{}, givenUp: map[string]string{}}
+	seq := sequence{deployment: d, group: converge.NewGroup(d.c, d.api, "stack "+d.Name), pending: actions,
+		done: map[string]bool{}, givenUp: map[string]string{}, postponed: map[string]string{}}
 	for {
 		if err := seq.advance(ctx); err != nil {
 			d.streams().Info("stack %s is not deployed completely; after the cause of the error is removed, deploy it again", d.Name)
@@ -57,13 +60,16 @@ func (seq *sequence) pendingChanges() (names []string) {
 	return names
 }
 
-// advance does or gives up each pending action that needs no further wait.
+// advance does, postpones or gives up each pending action that needs no further wait.
 func (seq *sequence) advance(ctx context.Context) error {
 	var left []action
 	for _, a := range seq.pending {
+		canary := seq.awaitedPromotion(a)
 		switch failed, open := seq.check(a); {
 		case failed != "":
 			seq.giveUp(a, failed)
+		case canary != "":
+			seq.postpone(a, canary)
 		case open:
 			left = append(left, a)
 		default:
@@ -78,7 +84,7 @@ func (seq *sequence) advance(ctx context.Context) error {
 
 func (seq *sequence) isDecided(a action) bool {
 	failed, open := seq.check(a)
-	return failed != "" || !open
+	return failed != "" || !open || seq.awaitedPromotion(a) != ""
 }
 
 // check returns a failed service that prevents an action, or whether the action must wait.

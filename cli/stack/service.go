@@ -205,6 +205,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	// An earlier deployment can have begun the update. Its old tasks do not meet a dependency.
 	awaited := old.GetService().GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && d.isAwaited(spec.GetName())
 	u.goal.Update = paused || awaited || u.hasPassword || !maps.Equal(before, after)
+	u.addCanaries(old, s.Canaries, !maps.Equal(before, after))
 	u.goal.NoRun = spec.GetSchedule() != nil
 	return u, nil
 }

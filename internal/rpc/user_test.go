@@ -61,7 +61,7 @@ var allowed = map[string][]modelv1.UserRole{
 
 	"Control/Exec": operators, "Control/CopyFrom": operators, "Control/CopyTo": operators, "Control/ListProcesses": operators,
 	"Control/CreateService": operators, "Control/UpdateService": operators, "Control/RemoveService": operators, "Control/ResolveImage": operators,
-	"Control/BalanceServices": operators, "Control/PreviewService": operators, "Control/TryChanges": viewers,
+	"Control/BalanceServices": operators, "Control/PreviewService": operators, "Control/PromoteService": operators, "Control/TryChanges": viewers,
 	"Control/CreateNetwork": operators, "Control/RemoveNetwork": operators,
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,

@@ -50,6 +50,7 @@ type wanted struct {
 	template       *modelv1.TaskTemplate
 	networks       networkEdit
 	latestDefaults bool
+	canaries       uint64
 	auth           *modelv1.RegistryAuth
 	spelling       []byte
 	// image is about the new image of the service, and proofs are about those that it has.
@@ -68,6 +69,7 @@ const (
 	teamRules   // new rules forbid the previous revision
 	imageCheck  // registries have shown more proofs; nothing else changes
 	teamRelease // the service loses its team; only its withheld names change
+	promotion   // only the number of canaries changes
 
 	anyRequest  = newSettings | rollback
 	anyRevision = anyRequest | fileRotation | teamRules
@@ -89,7 +91,9 @@ var admissionSteps = []struct {
 	{(*admission).prepareMountsAndHostPorts, newSettings},
 	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
-	{(*admission).revise, anyRevision},
+	{(*admission).revise, anyRevision | promotion},
+	{(*admission).setCanaries, anyRequest},
+	{(*admission).checkCanaryTarget, anyRequest},
 	{(*admission).checkTeamRules, anyRequest},
 	{(*admission).checkLabelsOfTeam, newSettings},
 	{(*admission).keepNamesWithheld, newSettings},
@@ -98,7 +102,7 @@ var admissionSteps = []struct {
 	{(*admission).claimNetworksAndFiles, anyRevision},
 	{(*admission).publishPorts, anyRequest | teamRules},
 	{(*admission).keepClientData, anyRequest},
-	{(*admission).store, anyRevision | imageCheck | teamRelease},
+	{(*admission).store, anyRevision | imageCheck | teamRelease | promotion},
 	{(*admission).checkTeamLimits, anyRequest},
 	{(*admission).warn, anyRequest},
 }
@@ -243,7 +247,7 @@ func (a *admission) store() error {
 
 func (a *admission) warn() error {
 	snap, name, target := a.tx.Snapshot, a.svc.GetSpec().GetName(), a.templateOf(a.svc.GetTarget())
-	a.warnings = slices.Concat(restartWarnings(a.spec.GetRestart()), a.warnings, disconnectWarnings(snap, a.old, a.networks.remove))
+	a.warnings = slices.Concat(restartWarnings(a.spec.GetRestart()), a.warnings, disconnectWarnings(snap, a.old, a.networks.remove), a.canaryWarnings())
 	if a.latestDefaults {
 		a.warnings = append(a.warnings, defaultsWarnings(a.tx, a.svc)...)
 	}

@@ -154,10 +154,10 @@ func (b *autoBalancer) observe(snap *store.Snapshot) {
 	b.readySince = ready
 }
 
-// isUpdating reports whether an update of a service is in progress.
+// isUpdating reports whether an update of a service is in progress. Canaries that wait do not count, because that can last for days.
 func isUpdating(snap *store.Snapshot) bool {
 	for svc := range snap.Services() {
-		if rollout.Of(svc).InProgress {
+		if r := rollout.Of(svc); r.InProgress && !r.AwaitsPromotion {
 			return true
 		}
 	}

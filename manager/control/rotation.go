@@ -119,7 +119,7 @@ func (ft fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref stri
 				fmt.Sprintf("continue the update with: ctl service update %s; or go back with: ctl service rollback %s", s.name, s.name))
 		}
 	}
-	return nil
+	return ft.refuseDuringCanaries(snap, f)
 }
 
 // refuseRotating returns an error if f is being rotated, or is the next version of another one.

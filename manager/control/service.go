@@ -126,7 +126,7 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest, ima
 	a := newAdmission(tx, x, newSettings)
 	a.chooseTarget, a.wanted = a.applySettings, wanted{
 		spec: msg.GetSpec(), networks: networkEdit{remove: msg.GetNetworksRm(), add: msg.GetNetworksAdd()}, latestDefaults: msg.GetLatestDefaults(),
-		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image,
+		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, canaries: msg.GetCanaries(),
 	}
 	if msg.GetRollback() {
 		a.origin, a.chooseTarget = rollback, a.rollBack

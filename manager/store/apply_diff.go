@@ -177,6 +177,10 @@ func (t *changeText) service(a, b *modelv1.Service) {
 	if n := b.GetTarget(); n != a.GetTarget() {
 		t.addIf(true, "revision %d", n)
 	}
+	if n := b.GetCanaries(); n != a.GetCanaries() { // only from feature level 5
+		t.addIf(n > 0, "%d canaries", n)
+		t.addIf(n == 0 && b.GetTarget() == a.GetTarget(), "revision %d promoted", b.GetTarget())
+	}
 	if n := len(b.GetMoves()); n > 0 && len(a.GetMoves()) == 0 { // only from feature level 2
 		t.addIf(true, "%d tasks to be moved", n)
 	}

@@ -238,6 +238,12 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 			[]string{"service update-paused web updatestate.new=paused updatestate.old=updating: 1 of 2 failed"}},
 		{"resumed", []*logv1.Operation{putService(updating(modelv1.UpdateState_UPDATE_STATE_UPDATING, ""))},
 			[]string{"service update web updatestate.new=updating updatestate.old=paused"}},
+		{"a canary passes", []*logv1.Operation{putService(func(svc *modelv1.Service) {
+			updating(modelv1.UpdateState_UPDATE_STATE_UPDATING, "")(svc)
+			svc.Canaries, svc.Update.WaitsSince = 1, 1
+		})}, []string{"service update web canaries.new=1 canaries.old=0", "service canary-passed web canaries=1 revision=2"}},
+		{"promoted", []*logv1.Operation{putService(updating(modelv1.UpdateState_UPDATE_STATE_UPDATING, ""))},
+			[]string{"service update web canaries.new=0 canaries.old=1"}},
 		{"completed", []*logv1.Operation{putService(updating(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed"))},
 			[]string{"service update-completed web updatestate.new=completed updatestate.old=updating: update completed"}},
 		{"to be removed", []*logv1.Operation{putService(func(svc *modelv1.Service) { svc.Target, svc.Removing = 2, true })}, []string{"service remove web"}},

@@ -14,7 +14,7 @@ import (
 var actions = []string{
 	"create", "update", "remove", "destroy", // any object
 	"ready", "unknown", "down", "clone", "clock", "promote", "demote", Leader, Reachable, Unreachable, // nodes
-	"update-paused", "update-completed", "rollback-started", "rollback-paused", "rollback-completed", // services
+	"canary-passed", "update-paused", "update-completed", "rollback-started", "rollback-paused", "rollback-completed", // services
 	"run-started", "run-completed", "run-failed", "run-stopped", "run-timed-out", "run-skipped", // jobs
 	dataLeft, // tasks
 	"address-taken", "address-released",

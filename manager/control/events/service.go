@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -67,6 +68,9 @@ func (eb *eventBuilder) serviceEdit(x id.ID, old, svc *modelv1.Service) {
 		addChange(attributes, "updatestate", updateState(was), updateState(is))
 		eb.add(serviceEntry(x, svc), turn, svc.GetUpdate().GetMessage(), attributes)
 	}
+	if r := rollout.Of(svc); r.AwaitsPromotion && !rollout.Of(old).AwaitsPromotion {
+		eb.add(serviceEntry(x, svc), "canary-passed", "", map[string]string{"canaries": decimal(r.Canaries), "revision": decimal(svc.GetTarget())})
+	}
 	eb.runs(x, old, svc)
 }
 
@@ -81,7 +85,8 @@ func (eb *eventBuilder) edited(old, svc *modelv1.Service, attributes map[string]
 		addChange(attributes, "revision", decimal(old.GetTarget()), decimal(svc.GetTarget()))
 		addChange(attributes, "image", image(eb.before, old), image(eb.after, svc))
 	}
-	return old.GetTarget() != svc.GetTarget() || !proto.Equal(old.GetSpec(), svc.GetSpec())
+	addChange(attributes, "canaries", decimal(rollout.Of(old).Canaries), decimal(rollout.Of(svc).Canaries))
+	return old.GetTarget() != svc.GetTarget() || old.GetCanaries() != svc.GetCanaries() || !proto.Equal(old.GetSpec(), svc.GetSpec())
 }
 
 func updateState(u modelv1.UpdateState) string {

@@ -146,6 +146,10 @@ func (e *explainer) network(node id.ID, faults []string) {
 // update adds the state of the update of a service.
 func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 	name, u := svc.GetSpec().GetName(), svc.GetUpdate()
+	if rollout.Of(svc).AwaitsPromotion {
+		e.waitingCanaries(svc, tasks)
+		return
+	}
 	switch u.GetState() {
 	case modelv1.UpdateState_UPDATE_STATE_PAUSED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
 		e.pausedUpdate(svc)
@@ -157,6 +161,15 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 	}
 }
 
+// waitingCanaries adds that the update waits for a promotion, with the places of the canaries.
+func (e *explainer) waitingCanaries(svc *modelv1.Service, tasks []*store.Task) {
+	name := svc.GetSpec().GetName()
+	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
+	evidence := append([]string{fmt.Sprintf("%d of %d tasks run the new revision", len(canaries), len(tasks))}, e.places(canaries)...)
+	e.add(rankWaiting, fmt.Sprintf("%s: its canaries have waited for a promotion for %s", name, e.duration(svc.GetUpdate().GetWaitsSince())), "ctl service promote "+name,
+		append(evidence, fmt.Sprintf("ctl service rollback %s returns to the previous revision", name))...)
+}
+
 // progress describes how far an update is, and what limits it.
 func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines []string) {
 	if moves := len(svc.GetMoves()); moves > 0 {
@@ -164,6 +177,9 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	} else {
 		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
+	}
+	if n := rollout.Of(svc).Canaries; n > 0 {
+		lines = append(lines, fmt.Sprintf("it changes at most %d before a promotion", n))
 	}
 	policy := rollout.Of(svc).Policy
 	if n := policy.GetParallelism(); n > 0 {
@@ -271,4 +287,9 @@ func (e *explainer) nextRun(svc *modelv1.Service) string {
 		return "its schedule has no later time"
 	}
 	return "next run: " + formatTime(next.UnixNano())
+}
+
+// updatesAllSlots reports whether an update without canaries is in progress.
+func updatesAllSlots(svc *modelv1.Service) bool {
+	return svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && rollout.Of(svc).Canaries == 0
 }

@@ -307,7 +307,7 @@ func (e *explainer) pending(t *store.Task) reason {
 			return
 		}
 		revision := t.Revision
-		if svc := e.snap.Service(t.Service); revision != svc.GetTarget() && svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && !display.IsSuccessor(t) {
+		if svc := e.snap.Service(t.Service); revision != svc.GetTarget() && updatesAllSlots(svc) && !display.IsSuccessor(t) {
 			revision, r.last = svc.GetTarget(), "the update replaces it when a node can take the new version"
 		}
 		refusals, all := e.preview.Refusals(t.Service, revision, t.Slot)

@@ -39,7 +39,8 @@ var openMethods = map[string]string{
 	"CreateService": createWeb, "UpdateService": updateWeb, "PreviewService": "update {" + updateWeb + "}", "RemoveService": `ref: "shop_web"`,
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}}`,
-	"ListServices": "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
+	"PromoteService": `ref: "shop_try" revision: 2`,
+	"ListServices":   "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
 	"ListServiceCertificates": ` | ref: "shop_web"`,
 	"CheckImages":             `image: "alpine" | service: "shop_web"`,
 	"ResolveImage":            `image: "alpine"`, "ReadServiceLogs": `refs: "shop_web"`, "WatchStats": "nodes: true", "ListProcesses": `ref: "shop_web"`,
@@ -63,6 +64,11 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
+		w.must(w.service(w.Server, "shop_try"))
+		w.must(nil, w.Update("shop_try", func(r *controlv1.UpdateServiceRequest) {
+			r.Template.Force, r.Canaries, r.Spec.GetReplicated().Replicas = 1, 1, 0 // without replicas, it waits at once
+		}))
+		w.Settle(nil)
 		alone := w.freeze()
 		w.populate("bank")
 		beside, foreign := w.freeze(), foreignValues(w.Snapshot().ForTeams([]string{"bank"}))

@@ -1,0 +1,48 @@
+package cli_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/featurelevel"
+)
+
+func TestAnUpdateWithCanariesReturnsBeforeItsPromotion(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddNetworks().AddPing()
+	run := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line+" ping")...) }
+	check(t, run("update --canary 5 --force"), 1, "", "--canary needs feature level 5")
+	check(t, run("promote"), 1, "", "service promote needs feature level 5")
+	s.Cluster.FeatureLevel.Level = featurelevel.Fifth
+	check(t, run("update --canary 0 --force"), iostreams.ExitUsage, "", "at least 1")
+	check(t, run("update --canary 5 --force"), 0, "ping\n", "The canaries wait for: ctl service promote ping")
+	check(t, run("promote --to 6"), 0, "ping\n", "The canaries wait for")
+	wantInOrder(t, run("inspect").Out, `"Canaries": 6`, `"WaitsSince"`)
+	wantInOrder(t, run("inspect --pretty").Out, "Canaries:", "6", "Passed:")
+	check(t, run("promote"), 0, "ping\n", "converged")
+}
+
+const canaryFile = `x-quick: &quick {update_config: {monitor: 1ms}}
+services:
+  api: {image: "api:1", deploy: *quick, x-skep: {canary: 1}}
+  web: {image: "web:1", deploy: *quick, depends_on: {api: {condition: service_healthy}}}
+  www: {image: "www:1", deploy: *quick, depends_on: [web]}
+  log: {image: "log:1", deploy: *quick, depends_on: [api]}
+`
+
+func TestACanaryMeetsNoHealthyDependencyBeforeItsPromotion(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	s.write("shop.yml", canaryFile)
+	check(t, s.run("deploy", "shop"), 1, "", "a canary needs feature level 5")
+	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
+	wantInOrder(t, s.run("deploy", "shop").Err, "4 out of 4 services")
+	s.write("shop.yml", strings.ReplaceAll(canaryFile, `:1"`, `:2"`))
+	wantInOrder(t, s.run("diff", "shop").Out, "~ update: all tasks -> 1 until the promotion")
+	check(t, s.run("deploy", "shop"), 0, "Updating service shop_api\nUpdating service shop_log\n", "service shop_web is not deployed, because it depends on shop_api")
+	check(t, s.run("deploy", "shop"), 0, "", "service shop_www is not deployed, because it depends on shop_api")
+	check(t, clitest.Run(t, s.swarm, "service", "promote", "shop_api"), 0, "shop_api\n", "converged")
+	check(t, s.run("deploy", "shop"), 0, "Updating service shop_web\nUpdating service shop_www\n", "4 out of 4 services")
+}

@@ -1,0 +1,70 @@
+package service
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/converge"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rollout"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+func canaryFlag() cli.Flag {
+	return &cli.StringFlag{Name: "canary", Usage: "update only `N` tasks, until \"ctl service promote\""}
+}
+
+// readCanaries returns the number of a flag, or 0 if the flag is not set. It checks the feature level, because older
+// managers would ignore the number and update all tasks.
+func readCanaries(ctx context.Context, c *cli.Context, api *conn.Conn, flag string) (uint64, error) {
+	if !c.IsSet(flag) {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(c.String(flag), 10, 64)
+	if err != nil || n == 0 {
+		return 0, iostreams.UsageError("--%s %q: want a number of tasks, at least 1", flag, c.String(flag))
+	}
+	return n, conn.NeedFeatureLevel(ctx, api, "--"+flag, featurelevel.Fifth)
+}
+
+func promote(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:      "promote",
+		Usage:     "give the version of a service's canaries to its other tasks",
+		ArgsUsage: "SERVICE",
+		Flags:     append([]cli.Flag{&cli.StringFlag{Name: "to", Usage: "raise the number of canaries to `N`, and wait for another promotion"}}, converge.Flags()...),
+		Before:    oneService,
+		Action:    conn.With(s, promoteCanaries),
+	}
+}
+
+func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	if err := conn.NeedFeatureLevel(ctx, api, "service promote", featurelevel.Fifth); err != nil {
+		return err
+	}
+	to, err := readCanaries(ctx, c, api, "to")
+	if err != nil {
+		return err
+	}
+	ref := c.Args().First()
+	v, err := get(ctx, api, ref)
+	if err != nil {
+		return err
+	}
+	api.Waiting("the swarm to accept the promotion of service %s", ref)
+	resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.PromoteService,
+		&controlv1.PromoteServiceRequest{RequestId: conn.RequestID(), Ref: idOf(v), Revision: v.GetService().GetTarget(), Canaries: to})
+	if err != nil {
+		return err
+	}
+	if err := api.Streams().Println("%s", ref); err != nil || c.Bool("detach") {
+		return err
+	}
+	goal := progress.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: resp.GetVersion()}
+	return converge.Wait(ctx, c, api, idOf(v), ref, goal)
+}
