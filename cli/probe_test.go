@@ -46,3 +46,12 @@ func TestAProbeNeedsLevelFiveAndReplacesTheCommand(t *testing.T) {
 	check(t, service("update --health-tcp 80 --health-cmd true app"), 2, "", "only one of them")
 	check(t, service("update --health-tcp 80 --no-healthcheck app"), 2, "", "cannot be used with")
 }
+
+func TestAProbeInAStackNeedsLevelFive(t *testing.T) {
+	t.Parallel()
+	st := newStackTest(t)
+	st.swarm.Edit(raiseToLevelFour)
+	st.write("shop.yml", "services:\n  web: {image: alpine, x-skep: {health-http: 80/up}}\n")
+	check(t, st.run("deploy", "--detach", "shop"), 1, "", "health-http or health-tcp needs feature level 5")
+	st.wantNoChange()
+}

@@ -34,6 +34,7 @@ import (
 	"github.com/skep-project/skep/cli/metrics"
 	"github.com/skep-project/skep/cli/network"
 	"github.com/skep-project/skep/cli/node"
+	"github.com/skep-project/skep/cli/portforward"
 	"github.com/skep-project/skep/cli/role"
 	"github.com/skep-project/skep/cli/secret"
 	"github.com/skep-project/skep/cli/service"
@@ -112,7 +113,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 func rootCommands(s *iostreams.Streams) []*cli.Command {
 	return slices.Concat([]*cli.Command{
 		swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s),
-		exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s),
+		exec.Command(s), cp.Command(s), portforward.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s),
 		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), team.Command(s), role.Command(s), issuer.Command(s), login.Command(s), login.LogoutCommand(s),
 		contexts.Command(s), infoCommand(s), versionCommand(s),
 	}, hostCommands(s), []*cli.Command{

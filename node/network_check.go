@@ -44,6 +44,7 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME: streams.Answer(mem.mover.Receive),
 		dispatchv1.StreamKind_STREAM_KIND_READ_LOGS:      mem.readLogs,
 		dispatchv1.StreamKind_STREAM_KIND_EXEC:           accessHandler(server.Exec),
+		dispatchv1.StreamKind_STREAM_KIND_FORWARD:        accessHandler(server.Forward),
 		dispatchv1.StreamKind_STREAM_KIND_STATS:          accessHandler(server.Stats),
 		dispatchv1.StreamKind_STREAM_KIND_PROCESSES:      streams.Answer(server.Processes),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS:     streams.Answer(server.Pulls),

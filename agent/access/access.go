@@ -1,5 +1,6 @@
 // Package access lets users look into the containers of this node: it runs programs in them, lists their
-// processes and what they use, and copies files. It also reports the progress of pulls and what fills the disk, and loads images.
+// processes and what they use, copies files and connects to their ports.
+// It also reports the progress of pulls and what fills the disk, and loads images.
 //
 // The managers authorise the users, find the node of a task and open the streams, see package
 // manager/streams. Package agent/containerd starts the processes.

@@ -62,7 +62,7 @@ func run(s *iostreams.Streams) cli.ActionFunc {
 		if err != nil {
 			return err
 		}
-		return (&session{s: s, start: start, window: wait.Window{Size: inputWindow}}).run(ctx, api, limit)
+		return withShellHint((&session{s: s, start: start, window: wait.Window{Size: inputWindow}}).run(ctx, api, limit), start)
 	})
 }
 

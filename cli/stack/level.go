@@ -45,3 +45,18 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 	}
 	return nil
 }
+
+// checkProbes adds a fault for each service whose probe older managers would ignore.
+func (d *deployment) checkProbes(ctx context.Context) error {
+	for _, s := range d.Services {
+		if s.Template.GetContainer().GetHealth().GetProbe() == nil {
+			continue
+		}
+		err := conn.NeedFeatureLevel(ctx, d.api, "health-http or health-tcp", featurelevel.Fifth)
+		if !errdefs.IsFailedPrecondition(err) { // no error: the level is enough for all services
+			return err
+		}
+		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With("x-skep"), Text: err.Error() + "; " + rpc.FeatureLevelHint})
+	}
+	return nil
+}

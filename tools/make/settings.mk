@@ -36,7 +36,7 @@ TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh 
 	curl=curl mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
 
-.PHONY: as-root packages lab-packages backup-packages
+.PHONY: as-root packages lab-packages backup-packages database-packages
 
 # A target that needs root says so before it builds for minutes.
 as-root:
@@ -47,6 +47,9 @@ packages: ## install the Debian packages that the tests need, if they are missin
 
 backup-packages:
 	@tools/packages.sh mkfs.xfs=xfsprogs restic=restic age-keygen=age
+
+database-packages:
+	@tools/packages.sh psql=postgresql-client
 
 lab-packages:
 	@tools/packages.sh $(LAB_PACKAGES)

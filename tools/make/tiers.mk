@@ -59,6 +59,7 @@ clients_TARGETS      := $(CLIENTS)/traefik $(DOCKERODE)/.done
 clients_SUITES       := ./integration/lab/clients ./integration/lab/docker
 ctl-machine_TARGETS  := windows-programs
 ctl-machine_SUITES   := ./integration/lab/machine ./integration/lab/windows
+programs_TARGETS     := database-packages
 programs_SUITES      := ./integration/lab/programs ./integration/lab/identity ./integration/lab/exclusive
 backups_TARGETS      := backup-packages
 backups_SUITES       := ./integration/lab/backups

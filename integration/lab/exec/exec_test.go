@@ -30,6 +30,8 @@ func TestUsersLookIntoRunningTasks(t *testing.T) {
 	t.Run("usage", func(*testing.T) { usage(s) })
 	t.Run("loaded images", func(*testing.T) { loadedImages(s) })
 	t.Run("permissions", func(*testing.T) { permissions(s) })
+	t.Run("an image without a shell", func(t *testing.T) { withoutShell(s.In(t)) })
+	t.Run("forwards", func(t *testing.T) { forwards(s.In(t)) })
 	t.Run("nothing is left", func(*testing.T) { nothingLeft(s) })
 }
 
@@ -84,7 +86,7 @@ func loadedImages(s *fixture.Stage) {
 func permissions(s *fixture.Stage) {
 	const eve = "export XDG_CONFIG_HOME=/run/eve; ctl --context eve " // lab hosts share the machine's home directory
 	s.Must("m1", `ctl user create eve --role viewer -o /run/eve.ctx && XDG_CONFIG_HOME=/run/eve ctl context create eve --from /run/eve.ctx`)
-	for _, line := range []string{`exec web.1 true`, `cp web.1:/etc/hosts /tmp/hosts`, `top web.1`} {
+	for _, line := range []string{`exec web.1 true`, `cp web.1:/etc/hosts /tmp/hosts`, `top web.1`, `port-forward web 0:80`} {
 		if r := s.Run("m1", eve+line); r.Code == 0 || !strings.Contains(r.Stderr, "the role operator is required") {
 			s.Errorf("a viewer runs %s: exit code %d, %s", line, r.Code, r.Stderr)
 		}

@@ -43,7 +43,7 @@ func TestTheProgramForWindowsOperatesASwarm(t *testing.T) {
 	d.deploy()
 	for name, step := range map[string]func(desk){
 		"logs": desk.followLogs, "exec": desk.exec, "terminal": desk.useTerminal, "cp": desk.copy, "names": desk.refuseNames,
-		"page": desk.servePage, "pipe": desk.serveDocker, "keys": desk.keepKeysPrivate, "backup": desk.verifyBackup,
+		"page": desk.servePage, "pipe": desk.serveDocker, "keys": desk.keepKeysPrivate, "backup": desk.verifyBackup, "forward": desk.forward,
 	} {
 		t.Run(name, func(t *testing.T) { step(desk{wine.Desk{T: t, Host: d.Host}, d.manager}) })
 	}
@@ -161,6 +161,16 @@ func (d desk) copy() {
 		d.Run(0, `ctl cp shop_web:/data/css/ä.css 'Z:\mnt\one.css' && cmp one.css site/css/ä.css`)
 	}
 	d.Run(1, "ctl cp shop_web:/data/site/link .", "--follow-link")
+}
+
+func (d desk) forward() {
+	d.onManager(`ctl service create -q --name files --health-tcp 8080 --health-start-interval 100ms --update-monitor 100ms alpine sh -c 'seq 500000 >/tmp/n; exec httpd -f -p 8080 -h /tmp'`)
+	await := d.start("ctl port-forward files 18080:8080 8081")
+	await("127.0.0.1:8081 -> files:8081")
+	d.Run(0, "seq 500000 >numbers && curl -sS --noproxy '*' 127.0.0.1:18080/n | cmp - numbers")
+	d.Run(1, "ctl port-forward files 18080:8080", "use another local port")
+	d.Run(1, "bash -c 'cat </dev/tcp/127.0.0.1/8081'", "reset by peer")
+	await("no connection to port 8081")
 }
 
 // refuseNames copies files whose names are plain on Linux, and lead elsewhere on Windows.

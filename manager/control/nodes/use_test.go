@@ -59,6 +59,7 @@ func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 		"copy from": func() error {
 			return w.CopyFrom(&controlv1.CopyFromRequest{Ref: "web.1", Path: "/etc"}, copyFromClient{copyClient{ctx: w.Ctx()}})
 		},
+		"forward": func() error { return w.forward("web", 80) },
 		"copy to": func() error { return w.CopyTo(copyClient{ctx: w.Ctx()}) },
 	} {
 		before := asked

@@ -22,6 +22,7 @@ type NodeScope struct{ *store.Snapshot }
 // nodeRequests decides on the kinds of requests that are open to teams. Others are refused.
 var nodeRequests = map[dispatchv1.StreamKind]func(NodeScope, proto.Message) bool{
 	dispatchv1.StreamKind_STREAM_KIND_EXEC:          when(NodeScope.hasTask),
+	dispatchv1.StreamKind_STREAM_KIND_FORWARD:       when(NodeScope.hasTask),
 	dispatchv1.StreamKind_STREAM_KIND_COPY_FROM:     when(NodeScope.hasTask),
 	dispatchv1.StreamKind_STREAM_KIND_COPY_TO:       when(NodeScope.hasTask),
 	dispatchv1.StreamKind_STREAM_KIND_PROCESSES:     when(NodeScope.hasTask),

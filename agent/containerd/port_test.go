@@ -1,0 +1,45 @@
+package containerd_test
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"testing"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/internal/id"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestDialReachesOnlyTheLoopbackOfARunningContainer(t *testing.T) {
+	th := newTestHost(t)
+	listen := func(namespace, network, address string) uint16 {
+		var l net.Listener
+		th.must(netns.Do(namespace, func() (err error) { l, err = net.Listen(network, address); return err }))
+		t.Cleanup(func() { l.Close() })
+		return netip.MustParseAddrPort(l.Addr().String()).Port()
+	}
+	dial := func(what string, c exec.Controller, port uint16, want error) {
+		conn, err := c.Dial(t.Context(), port)
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", what, err, want)
+		}
+		if err == nil {
+			conn.Close()
+		}
+	}
+	tmpl := shell("exec sleep 1d")
+	tmpl.Networks = []*modelv1.NetworkMembership{{Network: id.New().Bytes()}}
+	spec, own := th.start(tmpl)
+	_, shared := th.start(shell("exec sleep 1d"))
+	inside, ofHost := filepath.Join(th.network.dir, spec.Task.String()), listen(netns.Current, "tcp4", "127.0.0.1:0")
+	dial("IPv4", own, listen(inside, "tcp4", "127.0.0.1:80"), nil)
+	dial("IPv6", own, listen(inside, "tcp6", "[::1]:81"), nil)
+	dial("a port of the host", own, ofHost, exec.ErrNoConnection)
+	dial("in the host's network", shared, ofHost, nil)
+	th.must(errors.Join(own.Remove(t.Context()), shared.Remove(t.Context())))
+	dial("after the end", own, 80, exec.ErrGone)
+	dial("after the end, in the host's network", shared, ofHost, exec.ErrGone)
+}
