@@ -13,7 +13,7 @@ import (
 const (
 	commandCPU        = "node's CPU a check, --health-cmd"
 	probeCPU          = "node's CPU a check, --health-http"
-	probesForACommand = "CPU of a command against a probe"
+	probesForACommand = "probe against command, in CPU time"
 )
 
 // checkWindow is the time for which checks of one kind are counted.
@@ -28,7 +28,7 @@ func healthChecks(ctx context.Context, env *environment) error {
 	}
 	env.record(commandCPU, "ms", plain, command)
 	env.record(probeCPU, "ms", plain, probe)
-	env.record(probesForACommand, "×", plain, command/probe)
+	env.record(probesForACommand, timesAsFast, plain, command/probe)
 	return nil
 }
 
