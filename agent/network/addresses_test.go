@@ -126,6 +126,18 @@ func TestAConnectionThatIsPassedOnHasTheAddressOfTheStoppingTask(t *testing.T) {
 	}
 }
 
+// TestAConnectionFromTheSameNodeIsPassedOn: c2 is a proxy that has not read the addresses of the tasks again.
+func TestAConnectionFromTheSameNodeIsPassedOn(t *testing.T) {
+	p := newTrio(t)
+	old := p.Task(2, p.Services[0], p.Networks[0], "10.0.1.19")
+	p.t1.Ready, p.t2.Ready, p.t3.Ready = false, false, true
+	old.Ready, old.Stopping = false, true
+	p.apply(4, p.h2)
+	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.12") {
+		expect(t, p.c2, server, "c3 saw "+client)
+	}
+}
+
 // TestAPeerCannotUseTheHardwareAddressOfAnother sends packets as the kernel's WireGuard delivers them: through a link of its name.
 func TestAPeerCannotUseTheHardwareAddressOfAnother(t *testing.T) {
 	w := newWire(t)
