@@ -54,6 +54,10 @@ jobs:
         with:
           cache: debian
           save: "false" # a cache for each part would evict that of "make ci"
+      - if: matrix.part == 'clients'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make "test-long-$PART"
         env:
           PART: ${{ matrix.part }}

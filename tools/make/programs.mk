@@ -101,6 +101,11 @@ CLIENTS     := $(call pinned,dockerclients,tools/dockerclients/*/*.go)
 DOCKERODE   := $(call cached,dockerode,tools/dockerclients/dockerode/package-lock.json)
 DOCKER      := $(or $(shell command -v docker),$(CACHE)/docker/docker)
 PROMTOOL    := $(or $(shell command -v promtool),$(CACHE)/promtool/promtool)
+# The programs of the guides for HTTPS and Vault. Debian lacks the last two, which need micromamba.
+LEGO        := $(CACHE)/lego/lego
+PEBBLE      := $(CACHE)/pebble/pebble
+TRAEFIK     := $(CACHE)/traefik-3.7.1/traefik
+VAULT       := $(CACHE)/vault-1.21.4/vault
 # A root directory with Wine.
 WINE        := $(call cached,wine,tools/wine.sh)
 
@@ -152,6 +157,12 @@ $(CACHE)/docker/docker:
 
 $(CACHE)/promtool/promtool:
 	tools/debian-program.sh $@ promtool prometheus
+
+$(LEGO) $(PEBBLE):
+	tools/debian-program.sh $@ $(@F)
+
+$(TRAEFIK) $(VAULT):
+	tools/conda-program.sh $@ $(patsubst $(@F)-%,%,$(notdir $(@D)))
 
 NODE_MODULES := integration/browser/node_modules/.package-lock.json
 
