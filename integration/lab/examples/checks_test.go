@@ -14,7 +14,7 @@ import (
 )
 
 // checks has the test of each folder with a stack.
-var checks = map[string]func(*example){"proxy": checkProxy, "database": checkDatabase, "pipeline": checkPipeline}
+var checks = map[string]func(*example){"proxy": checkProxy, "database": checkDatabase, "pipeline": checkPipeline, "distroless": checkDistroless}
 
 func checkProxy(e *example) {
 	e.follow(e.read("README.md"))
@@ -115,7 +115,7 @@ func checkPipeline(e *example) {
 		e.Errorf("after a failed release: got the tasks %q, want %q", after, before)
 	}
 	e.follow(afterRun)
-	if users := e.Must("m1", "ctl user ls -q"); users != "" {
+	if users := e.Must("m1", "ctl user ls --format '{{.Name}}'"); strings.TrimPrefix(users, "pay-ci\n") != "" { // of another example
 		e.Errorf("got the logins %q after the jobs, want none", users)
 	}
 }

@@ -81,7 +81,7 @@ func (e *example) read(file string) string {
 // inFolder returns a script that runs commands in the folder of the example, until one fails. The proxy of lab hosts
 // never answers, so the script calls m1, w1 and the issuer directly.
 func (e *example) inFolder(commands string) string {
-	return fmt.Sprintf("set -e; export NO_PROXY=m1,w1,%s; cd %s/%s; %s", e.Lab.Gateway(), onHost, e.name, commands)
+	return fmt.Sprintf("set -e; export XDG_CONFIG_HOME=/tmp NO_PROXY=m1,w1,%s; cd %s/%s; %s", e.Lab.Gateway(), onHost, e.name, commands)
 }
 
 // runSlow is Run with only the time limit of the whole stage, for deployments that pull images on a busy machine.

@@ -1,0 +1,3 @@
+FROM scratch
+COPY api /api
+ENTRYPOINT ["/api"]
