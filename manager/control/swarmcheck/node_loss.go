@@ -28,12 +28,12 @@ type harm struct {
 // harms has a harm for each name of a service.
 type harms map[string]harm
 
-func (all harms) add(service string, n *modelv1.Node, left int, text string) {
-	switch known, has := all[service]; {
+func (h harms) add(service string, n *modelv1.Node, left int, text string) {
+	switch known, has := h[service]; {
 	case !has, left < known.left:
-		all[service] = harm{left, text, []*modelv1.Node{n}}
+		h[service] = harm{left, text, []*modelv1.Node{n}}
 	case text == known.text && !slices.Contains(known.nodes, n):
-		all[service] = harm{left, text, append(known.nodes, n)}
+		h[service] = harm{left, text, append(known.nodes, n)}
 	}
 }
 
