@@ -35,7 +35,7 @@ func TestOnlyADeploymentWithANewTemplateAsksForCanaries(t *testing.T) {
 			svc.Previous, svc.Current, svc.Target, svc.Canaries = 1, 1, 2, tt.has
 			svc.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING, WaitsSince: 1}
 			old.PreviousTemplate = proto.CloneOf(old.GetTemplate())
-			old.PreviousTemplate.Container.Image = "old"
+			old.PreviousTemplate.Container.Image = "old:latest"
 		}
 		s.Canaries = 2
 		tt.change(s)

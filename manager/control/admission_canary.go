@@ -26,17 +26,17 @@ func (a *admission) setCanaries() error {
 	if err := a.checkCanaryRequest(); err != nil {
 		return err
 	}
-	name, was := a.svc.GetSpec().GetName(), rollout.Of(a.old)
+	service, was := a.svc.GetSpec().GetName(), rollout.Of(a.old)
 	unfinished := (was.InProgress || was.Paused) && was.Kind != rollout.Moves
 	switch {
 	case a.svc.GetTarget() == a.svc.GetCurrent(): // there is no new revision to try
 		return nil
 	case a.canaries < was.Canaries:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: the number of canaries cannot go down from %d to %d", name, was.Canaries, a.canaries),
-			"keep the number, or go back first with: ctl service rollback "+name)
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: the number of canaries cannot go down from %d to %d", service, was.Canaries, a.canaries),
+			"keep the number, or go back first with: ctl service rollback "+service)
 	case was.Canaries == 0 && unfinished:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: a canary cannot begin before the last update or rollback has completed", name),
-			fmt.Sprintf(`try again later, or update without a canary; "ctl explain %s" shows the progress`, name))
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: a canary cannot begin before the last update or rollback has completed", service),
+			fmt.Sprintf(`try again later, or update without a canary; "ctl explain %s" shows the progress`, service))
 	}
 	orchestrate.SetCanaries(a.svc, a.canaries)
 	return nil

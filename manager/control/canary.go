@@ -50,9 +50,9 @@ func (s *Server) PromoteService(ctx context.Context, msg *controlv1.PromoteServi
 
 // checkCanaryPromotion returns an error if msg may not promote the canaries of svc, which can be nil.
 func checkCanaryPromotion(svc *modelv1.Service, msg *controlv1.PromoteServiceRequest) error {
-	name := svc.GetSpec().GetName()
+	service := svc.GetSpec().GetName()
 	refuse := func(why string) error {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "promote service %s: %s", name, why), fmt.Sprintf(`"ctl explain %s" shows the state of its update`, name))
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "promote service %s: %s", service, why), fmt.Sprintf(`"ctl explain %s" shows the state of its update`, service))
 	}
 	switch r, to := rollout.Of(svc), msg.GetCanaries(); {
 	case svc == nil:
@@ -68,9 +68,9 @@ func checkCanaryPromotion(svc *modelv1.Service, msg *controlv1.PromoteServiceReq
 	case !r.AwaitsPromotion:
 		return refuse("its canaries have not passed their monitoring yet")
 	case to != 0 && to <= r.Canaries:
-		return rpc.Errorf(errdefs.ErrInvalidArgument, "promote service %s: want more canaries than the present %d", name, r.Canaries)
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "promote service %s: want more canaries than the present %d", service, r.Canaries)
 	default:
-		return checkCanaryCount(name, to)
+		return checkCanaryCount(service, to)
 	}
 }
 
