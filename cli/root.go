@@ -183,7 +183,7 @@ var invalidValue = regexp.MustCompile(`^invalid value (".*") for flag -(\S+): pa
 
 // argsBelongToContainer reports whether all arguments after the first belong to the container, or to a command on a host.
 func argsBelongToContainer(path string) bool {
-	return path == "service create" || path == "exec" || path == "machine ssh" || path == "lab sh"
+	return slices.Contains([]string{"service create", "service run", "exec", "machine ssh", "lab sh"}, path)
 }
 
 // completionTimeout limits how long a shell waits for names while the user types.

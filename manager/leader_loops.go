@@ -124,6 +124,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 			step: func(ctx context.Context) error { return control.RotateSecrets(ctx, m.db, m.cfg.Log) }},
 		{name: "configs", action: "RotateConfig", watch: []store.Key{{Kind: store.KindConfig}, {Kind: store.KindService}}, pause: time.Minute,
 			step: func(ctx context.Context) error { return control.RotateConfigs(ctx, m.db, m.cfg.Log) }},
+		{name: "one-off jobs", action: "RemoveService", pause: time.Minute, step: func(ctx context.Context) error { return control.RemoveOneOffJobs(ctx, m.db) }},
 		// A removal becomes overdue without an event.
 		{name: "volumes", action: "KeepVolumes", pause: 10 * time.Second, step: m.components.control.KeepVolumes},
 		// The step does not run after each change of a task: a task has the time at which it began to run.

@@ -36,7 +36,7 @@ func (s *Server) Exec(ctx context.Context, request []byte, stream Stream) error 
 		return err
 	}
 	spec := exec.ProcessSpec{
-		ID: exec.UserProcess + id.New().String(), Args: start.GetCommand(), Env: start.GetEnv(), Dir: start.GetDir(), User: start.GetUser(),
+		ID: exec.UserProcess + id.New().String(), Args: start.GetCommand(), Env: start.GetEnv(), Dir: start.GetDir(), User: start.GetUser(), TaskCommand: start.GetTaskCommand(),
 		Detached: start.GetDetach(), Terminal: start.GetTerminal(), Width: start.GetSize().GetWidth(), Height: start.GetSize().GetHeight(),
 		Stdout: output(func(data []byte) error { return stream.Send(&controlv1.ExecResponse{Stdout: data}) }),
 		Stderr: output(func(data []byte) error { return stream.Send(&controlv1.ExecResponse{Stderr: data}) }),

@@ -19,7 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
-// In a container with secret variables, each process starts as the launcher of package containerinit.
+// In a container with secret variables, and in that of an interactive one-off job, each process starts as the launcher of package containerinit.
 
 // lookTimeout limits the search for a program in a container, whose mounts can hang. After it, only the launcher searches.
 const lookTimeout = 10 * time.Second
@@ -31,16 +31,23 @@ func (c *controller) hasSecretVariables() bool {
 // withLauncher must follow all options that set variables.
 func (c *controller) withLauncher() oci.SpecOpts {
 	return func(_ context.Context, _ oci.Client, _ *containers.Container, s *specs.Spec) error {
-		if !c.hasSecretVariables() {
+		secrets, awaits := c.hasSecretVariables(), c.spec.OneOff.GetInteractive()
+		if !secrets && !awaits {
 			return nil
 		}
 		program, err := ownProgram(containerinit.LauncherPath)
 		if err != nil {
 			return err
 		}
-		s.Mounts = append(s.Mounts, program, c.variablesMount())
-		c.markSecretVariables(s.Process.Env)
+		s.Mounts = append(s.Mounts, program)
+		if secrets {
+			s.Mounts = append(s.Mounts, c.variablesMount())
+			c.markSecretVariables(s.Process.Env)
+		}
 		s.Process.Args, s.Process.Env = containerinit.Wrap(s.Process.Args, s.Process.Env)
+		if awaits {
+			s.Process.Args = containerinit.Awaiting(s.Process.Args)
+		}
 		return nil
 	}
 }
@@ -60,7 +67,7 @@ func (c *controller) markSecretVariables(env []string) {
 
 // checkFirstProgram rejects a created container whose launcher will not find the program, as runc does without a launcher.
 func (c *controller) checkFirstProgram(ctx context.Context, found client.Container, task client.Task) error {
-	if !c.hasSecretVariables() {
+	if !c.hasSecretVariables() || c.spec.OneOff.GetInteractive() {
 		return nil
 	}
 	spec, err := found.Spec(ctx)

@@ -36,6 +36,9 @@ const (
 
 // Exec starts a process in the container.
 func (c *controller) Exec(ctx context.Context, s exec.ProcessSpec) (exec.Process, error) {
+	if s.TaskCommand {
+		return c.execTaskCommand(ctx, s)
+	}
 	leave, err := c.gate.Enter(ctx, c.ContainerID()) // runc refuses a frozen container
 	if err != nil {
 		return nil, err

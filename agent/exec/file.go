@@ -68,6 +68,10 @@ func expandReference(s Spec, r *modelv1.FileReference, data []byte, read func(*m
 	if err != nil { // the managers accept other templates than this version
 		return nil, taskstate.Reject(fmt.Errorf("secret or config %s: %w", r.GetName(), err))
 	}
+	if s.OneOff != nil { // the job gets the files of its source
+		s.Service, _ = id.FromBytes(s.OneOff.GetSource())
+		s.ServiceName = s.OneOff.GetSourceName()
+	}
 	if data, err = t.Expand(s.Placeholders(), expanded.GetContainer(), read); err != nil {
 		return nil, fmt.Errorf("secret or config %s: %w", r.GetName(), err)
 	}

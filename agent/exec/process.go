@@ -18,8 +18,11 @@ type ProcessSpec struct {
 	// ID names the process within its container, with letters, digits and "-". A process with the
 	// same ID, which a killed agent can leave behind, is killed first. Required.
 	ID string
-	// Args is the command line. Required.
+	// Args is the command line. Required without TaskCommand.
 	Args []string
+	// TaskCommand starts the command for which the container of an interactive one-off job waits. That works only once, and the
+	// container ends with the process.
+	TaskCommand bool
 	// Env adds variables of the form "NAME=value"; they replace those of the same name.
 	Env []string
 	// Dir is the working directory, an absolute path in the container.

@@ -33,6 +33,8 @@ type Spec struct {
 	NodeOS, NodeArchitecture string
 	// Exclusive means that at most one container of the slot may run. The runtime uses its [Guards] for it.
 	Exclusive bool
+	// OneOff is set for the task of a one-off job. If it is interactive, the container only waits for [ProcessSpec.TaskCommand].
+	OneOff *modelv1.OneOff
 	// Template is shared and must not be changed. It is nil for a container whose
 	// assignment is unknown.
 	Template *modelv1.TaskTemplate

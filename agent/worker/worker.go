@@ -356,7 +356,7 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 	return exec.Spec{
 		Cluster: w.cfg.Cluster, Node: w.cfg.Node, Task: t, Service: service,
 		Slot: a.assignment.GetSlot(), Revision: a.assignment.GetRevision(), CreatedIndex: a.assignment.GetCreatedIndex(),
-		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(),
+		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(), OneOff: a.template.GetOneOff(),
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
 		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },

@@ -44,12 +44,12 @@ func Command(s *iostreams.Streams) *cli.Command {
 			&cli.StringFlag{Name: "detach-keys", Hidden: true},
 			conn.TimeoutFlag(conn.AnswerTimeout),
 		},
-		Action: func(c *cli.Context) error { return failed(run(s)(c)) },
+		Action: func(c *cli.Context) error { return Failed(run(s)(c)) },
 	}
 }
 
-// failed returns err with the exit code for an error of ctl, unless err is the end of the program.
-func failed(err error) error {
+// Failed returns err with the exit code for an error of ctl, unless err is the end of the program.
+func Failed(err error) error {
 	if code := iostreams.Code(err); err == nil || code == exitCannotExecute || code == exitNotFound || isStatus(err) {
 		return err
 	}

@@ -25,11 +25,18 @@ type schedule struct {
 // jobStatus contains Docker's fields, and then those of schedules.
 type jobStatus struct {
 	JobIteration  version
-	LastExecution *time.Time `json:",omitempty"`
-	NextRun       *time.Time `json:",omitempty"`
-	Runs          []run      `json:",omitempty"`
-	SkippedAt     *time.Time `json:",omitempty"`
-	SkippedReason string     `json:",omitempty"`
+	LastExecution *time.Time    `json:",omitempty"`
+	NextRun       *time.Time    `json:",omitempty"`
+	Runs          []run         `json:",omitempty"`
+	SkippedAt     *time.Time    `json:",omitempty"`
+	SkippedReason string        `json:",omitempty"`
+	OneOff        *oneOffStatus `json:",omitempty"`
+}
+
+type oneOffStatus struct {
+	Source      string
+	Deadline    *time.Time
+	Interactive bool
 }
 
 type run struct {
@@ -67,6 +74,9 @@ func newJobStatus(v *controlv1.ServiceView) *jobStatus {
 	job, last := v.GetService().GetJob(), servicemode.LastRun(v.GetService())
 	out := &jobStatus{JobIteration: version{last.GetNumber()}, LastExecution: formatter.Time(last.GetStartedAt()),
 		NextRun: formatter.Time(v.GetNextRun()), SkippedAt: formatter.Time(job.GetSkippedAt()), SkippedReason: job.GetSkippedReason()}
+	if o := v.GetService().GetOneOff(); o != nil {
+		out.OneOff = &oneOffStatus{o.GetSourceName(), formatter.Time(o.GetDeadlineAt()), o.GetInteractive()}
+	}
 	for _, r := range job.GetRuns() {
 		out.Runs = append(out.Runs, run{Number: r.GetNumber(), State: runState(r), ScheduledAt: formatter.Time(r.GetScheduledAt()),
 			StartedAt: formatter.Time(r.GetStartedAt()), EndedAt: formatter.Time(r.GetEndedAt()), Late: r.GetLate(), Message: r.GetMessage(),
@@ -83,6 +93,10 @@ func prettyJob(d *formatter.Details, v *controlv1.ServiceView) {
 	if j := svc.GetSpec().GetReplicatedJob(); j != nil {
 		d.Field(" Max Concurrent", strconv.FormatUint(newReplicatedJob(j).MaxConcurrent, 10))
 		d.Field(" Total Completions", strconv.FormatUint(j.GetCompletions(), 10))
+	}
+	if o := svc.GetOneOff(); o != nil {
+		d.Field(" One-off job of", o.GetSourceName())
+		d.Field(" Deadline", formatter.ScheduleTime(o.GetDeadlineAt(), nil))
 	}
 	if c := svc.GetSpec().GetSchedule(); c != nil {
 		d.Block("Schedule", func(det *formatter.Details) {

@@ -246,3 +246,13 @@ func (p *parser) capabilities(name string) (out []string, reset bool) {
 	}
 	return out, reset
 }
+
+// Entrypoint returns the words of the flag --entrypoint: nil if it is not set, and one empty word for no entrypoint.
+func Entrypoint(f Flags) ([]string, error) {
+	p := &parser{f: f}
+	words := p.words("entrypoint")
+	if len(words) == 0 && f.IsSet("entrypoint") {
+		words = []string{""}
+	}
+	return words, p.err()
+}

@@ -59,7 +59,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/ReadServiceLogs": viewers, "Control/ListSecrets": viewers, "Control/GetSecret": viewers, "Control/ListConfigs": viewers,
 	"Control/ListVolumes": viewers, "Control/GetVolume": viewers, "Control/Explain": viewers, "Control/ListNodeFailures": viewers,
 
-	"Control/Exec": operators, "Control/CopyFrom": operators, "Control/CopyTo": operators, "Control/Forward": operators, "Control/ListProcesses": operators,
+	"Control/Exec": operators, "Control/RunService": operators, "Control/CopyFrom": operators, "Control/CopyTo": operators, "Control/Forward": operators, "Control/ListProcesses": operators,
 	"Control/CreateService": operators, "Control/UpdateService": operators, "Control/RemoveService": operators, "Control/ResolveImage": operators,
 	"Control/BalanceServices": operators, "Control/PreviewService": operators, "Control/PromoteService": operators, "Control/TryChanges": viewers,
 	"Control/CreateNetwork": operators, "Control/RemoveNetwork": operators,

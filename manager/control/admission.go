@@ -29,7 +29,7 @@ type admission struct {
 	origin origin
 	// old is nil for a new service. svc becomes the new record.
 	old, svc *modelv1.Service
-	// running is the template of the target revision of old.
+	// running is the template of the target revision of old, or the one that a one-off job copies.
 	running *modelv1.TaskTemplate
 	// chooseTarget sets the target revision of svc, and starts the update to it.
 	chooseTarget func() error
@@ -80,6 +80,7 @@ var admissionSteps = []struct {
 	run     func(*admission) error
 	origins origin
 }{
+	{(*admission).keepOneOff, anyRequest},
 	{(*admission).findTeam, anyRequest},
 	{(*admission).chooseDefaults, newSettings},
 	{(*admission).pinImage, newSettings},
@@ -133,7 +134,7 @@ func (a *admission) chooseDefaults() error {
 	if a.template == nil {
 		return nil
 	}
-	if a.template.Defaults = a.running.GetDefaults(); a.old == nil || a.latestDefaults {
+	if a.template.Defaults = a.running.GetDefaults(); a.running == nil || a.latestDefaults {
 		a.template.Defaults = max(a.running.GetDefaults(), swarmDefaults(a.tx.Snapshot))
 	}
 	if a.latestDefaults && a.template.GetDefaults() == 0 {

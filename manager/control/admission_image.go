@@ -69,7 +69,7 @@ func (a *admission) checkImageTrust() error {
 		return nil
 	}
 	text := fmt.Sprintf("service %s: image %s is not trusted: %s", a.name, reference.FamiliarString(image), v.Reason)
-	if !trust.GetEnforce() || hasImageOf(target, a.running) {
+	if !trust.GetEnforce() || a.old != nil && hasImageOf(target, a.running) {
 		a.warnings = append(a.warnings, text)
 		return nil
 	}

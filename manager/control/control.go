@@ -129,7 +129,6 @@ type Server struct {
 	*volumeServer
 	*loginServer
 	*explainServer
-	unbuilt
 
 	cfg       Config
 	fetches   *rate.Limiter // see fetchRate

@@ -47,14 +47,14 @@ type fileUser struct {
 }
 
 // users returns the services that should run with one of the versions, by name. Services that are
-// being removed do not count.
+// being removed do not count, nor do one-off jobs: they keep their version, and their claims keep its data.
 func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser) {
 	seen := make(map[id.ID]bool)
 	for _, x := range versions {
 		for c := range snap.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 			owner := idOf(c.GetOwner())
 			svc := snap.Service(owner)
-			if seen[owner] || svc.GetRemoving() {
+			if seen[owner] || svc.GetRemoving() || svc.GetOneOff() != nil {
 				continue
 			}
 			seen[owner] = true

@@ -162,7 +162,7 @@ func hasSettingsOf(svc *modelv1.Service, version uint64) bool {
 	return version == have || svc.GetEditedAfter() != 0 && svc.GetEditedAfter() < version && version < have
 }
 
-// RemoveService marks a service for removal. The reconcile loop stops its tasks and then
+// RemoveService marks a service and its one-off jobs for removal. The reconcile loop stops its tasks and then
 // deletes it. The name and the ports are free at once, so a new service does not wait for the
 // old tasks. Only the name of an exclusive service is free when its containers have ended.
 func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveServiceRequest) (*controlv1.RemoveServiceResponse, error) {
@@ -175,6 +175,11 @@ func removeService(tx *store.Tx, x id.ID) error {
 	svc := tx.Service(x)
 	if svc == nil || svc.GetRemoving() {
 		return nil // already removed
+	}
+	for _, job := range oneOffsOf(tx.Snapshot, svc.GetId()) {
+		if err := removeService(tx, job); err != nil {
+			return err
+		}
 	}
 	svc = proto.CloneOf(svc)
 	svc.Removing = true

@@ -119,7 +119,7 @@ func namesInCertificates(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.
 		return nil
 	}
 	t = teamspec.WithoutAliases(snap.WithheldNames(idOf(svc.GetId())), t)
-	return serviceca.NamesOf(snap.Cluster(), svc.GetSpec().GetName(), t, snap.TeamOf)
+	return serviceca.NamesOf(snap.Cluster(), snap.IdentityName(svc), t, snap.TeamOf)
 }
 
 // identityWarnings returns a warning for a new identity whose program is not told of renewals. A job can end before the first one.

@@ -197,7 +197,7 @@ func (w *assignedWork) attach(snap *store.Snapshot, a *dispatchv1.Assignments) {
 			a.Files = append(a.Files, &dispatchv1.FileData{Id: k.id.Bytes(), Data: snap.File(k.id).GetData()})
 			continue
 		}
-		a.Templates = append(a.Templates, w.templates.get(k, snap.Service(k.id), snap.Revision(k.id, k.number), w.objects.sent[k].auth))
+		a.Templates = append(a.Templates, w.templates.get(k, withSourceLabels(snap, snap.Service(k.id)), snap.Revision(k.id, k.number), w.objects.sent[k].auth))
 	}
 	for _, k := range w.objects.takeIdle() {
 		if w.acceptsDrops {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/dispatch/encoded"
+	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -135,7 +136,7 @@ func (t *templates) get(k objectKey, svc *modelv1.Service, rev *modelv1.Revision
 	}
 	message := encoded.Message(&dispatchv1.Template{
 		Service: k.id.Bytes(), Revision: k.number, Template: rev.GetTemplate(),
-		ServiceName: name, ServiceLabels: labels, RegistryAuth: auth, Exclusive: svc.GetSpec().GetExclusive(),
+		ServiceName: name, ServiceLabels: labels, RegistryAuth: auth, Exclusive: svc.GetSpec().GetExclusive(), OneOff: svc.GetOneOff(),
 	})
 	size := len(message.ProtoReflect().GetUnknown())
 	if t.bytes += size; t.encoded == nil || t.bytes > encodedBytes {
@@ -152,4 +153,16 @@ func (t *templates) clear() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.encoded, t.bytes = nil, 0
+}
+
+// withSourceLabels gives a one-off job the labels of its source, which agents need only for the placeholders in secrets and configs.
+// It returns any other service unchanged.
+func withSourceLabels(snap *store.Snapshot, svc *modelv1.Service) *modelv1.Service {
+	if svc.GetOneOff() == nil {
+		return svc
+	}
+	source, _ := id.FromBytes(svc.GetOneOff().GetSource()) // the leader has written it
+	svc = proto.CloneOf(svc)
+	svc.Spec.Labels = snap.Service(source).GetSpec().GetLabels()
+	return svc
 }

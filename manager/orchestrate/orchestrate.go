@@ -105,6 +105,8 @@ func Plan(s Situation) Result {
 	switch {
 	case s.Service.GetRemoving():
 		p.removeUnwanted()
+	case s.Service.GetOneOff() != nil:
+		p.planOneOff()
 	case servicemode.IsJob(s.Service.GetSpec()):
 		(&jobPlanner{planner: p}).plan()
 	default:

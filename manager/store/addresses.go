@@ -24,8 +24,12 @@ const AddressQuarantine = time.Minute
 // OnlyContinues reports whether the node of a task may continue its container, but must not start a new one. In the state
 // that a restore has replaced, the task can have ended and another one can have got its addresses. That container still
 // uses them until its node has connected. A task that ran is never started again: its report would not replace the stored one.
+// The task of a one-off job can have run since the backup.
 func (s *Snapshot) OnlyContinues(t *Task) bool {
-	return (len(t.Attachments) > 0 || t.Observed == taskstate.Running) && t.CreatedIndex <= s.Cluster().GetHistoryIndex()
+	if t.CreatedIndex > s.Cluster().GetHistoryIndex() {
+		return false
+	}
+	return len(t.Attachments) > 0 || t.Observed == taskstate.Running || s.Service(t.Service).GetOneOff() != nil
 }
 
 // An Attachment is the address of a task or service in a network.

@@ -85,7 +85,9 @@ var kinds = [...]kind{
 		version: func(s *state, key []byte) uint64 { return s.service(key).GetMeta().GetVersion() },
 		describe: func(old, now *state, key []byte) (name string, w changeText) {
 			a, b := old.service(key), now.service(key)
-			w.service(a, b)
+			if w.service(a, b); a == nil && b.GetOneOff() != nil {
+				w = describeOneOff(b, now.targetTemplate(b).GetContainer())
+			}
 			if b != nil && a.GetTarget() != b.GetTarget() {
 				w.files(old.targetTemplate(a), now.targetTemplate(b))
 			}

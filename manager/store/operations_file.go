@@ -72,10 +72,11 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 	return nil
 }
 
-// usesFile reports whether a service uses a secret or config and is not being removed.
+// usesFile reports whether a service uses a secret or config and is not being removed. A one-off job does not count,
+// because a rotation cannot give it the next version.
 func (s *state) usesFile(svc *modelv1.Service, file []byte) bool {
 	t := s.targetTemplate(svc)
-	return !svc.GetRemoving() && slices.ContainsFunc(slices.Concat(t.GetSecrets(), t.GetConfigs()),
+	return !svc.GetRemoving() && svc.GetOneOff() == nil && slices.ContainsFunc(slices.Concat(t.GetSecrets(), t.GetConfigs()),
 		func(ref *modelv1.FileReference) bool { return bytes.Equal(ref.GetFile(), file) })
 }
 

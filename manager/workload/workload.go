@@ -140,7 +140,7 @@ func (s *Server) accept(node, task id.ID) (x signing, err error) {
 	case template.GetIdentity() == nil:
 		return x, rpc.Errorf(errdefs.ErrPermissionDenied, "task %s has no identity", task.Short())
 	}
-	name, c := svc.GetSpec().GetName(), snap.Cluster()
+	name, c := snap.IdentityName(svc), snap.Cluster()
 	x = signing{Server: s, cluster: c, node: node, identity: template.GetIdentity(), now: time.Now()}
 	x.who = serviceca.Subject{Names: serviceca.NamesOf(c, name, teamspec.WithoutAliases(snap.WithheldNames(t.Service), template), snap.TeamOf), Task: task}
 	x.signer, err = s.signerOf(c.GetServiceCa())

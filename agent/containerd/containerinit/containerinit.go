@@ -30,6 +30,9 @@ func init() {
 	if len(os.Args) > 2 && os.Args[0] == Path && os.Args[1] == "--" {
 		os.Exit(run(os.Args[2:]))
 	}
+	if Awaits(os.Args) {
+		os.Exit(awaitCommand())
+	}
 	if argv, env, wrapped := Unwrap(os.Args, os.Environ()); wrapped {
 		os.Exit(launch(argv, env))
 	}

@@ -28,6 +28,7 @@ func TestUsersLookIntoRunningTasks(t *testing.T) {
 	t.Run("programs", func(*testing.T) { programs(s) })
 	t.Run("files", func(*testing.T) { files(s) })
 	t.Run("usage", func(*testing.T) { usage(s) })
+	t.Run("one-off commands", func(t *testing.T) { oneOffCommands(s.In(t)) })
 	t.Run("loaded images", func(*testing.T) { loadedImages(s) })
 	t.Run("permissions", func(*testing.T) { permissions(s) })
 	t.Run("an image without a shell", func(t *testing.T) { withoutShell(s.In(t)) })
@@ -86,7 +87,7 @@ func loadedImages(s *fixture.Stage) {
 func permissions(s *fixture.Stage) {
 	const eve = "export XDG_CONFIG_HOME=/run/eve; ctl --context eve " // lab hosts share the machine's home directory
 	s.Must("m1", `ctl user create eve --role viewer -o /run/eve.ctx && XDG_CONFIG_HOME=/run/eve ctl context create eve --from /run/eve.ctx`)
-	for _, line := range []string{`exec web.1 true`, `cp web.1:/etc/hosts /tmp/hosts`, `top web.1`, `port-forward web 0:80`} {
+	for _, line := range []string{`exec web.1 true`, `cp web.1:/etc/hosts /tmp/hosts`, `top web.1`, `port-forward web 0:80`, `service run web true`} {
 		if r := s.Run("m1", eve+line); r.Code == 0 || !strings.Contains(r.Stderr, "the role operator is required") {
 			s.Errorf("a viewer runs %s: exit code %d, %s", line, r.Code, r.Stderr)
 		}

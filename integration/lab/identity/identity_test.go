@@ -135,6 +135,7 @@ func TestTheGuide(t *testing.T) {
 	s.createDatabase()
 	const ask = `psql -Atc 'SELECT current_user'`
 	s.Must("m1", "ctl exec web.1 "+ask, "web")
+	s.Must("m1", "ctl service run web "+ask, "web")
 	s.MustExit("m1", "ctl exec api.1 "+ask, 2, `certificate authentication failed for user "web"`)
 	s.MustExit("m1", "ctl exec -e PGUSER=postgres -e PGSSLCERT=none web.1 "+ask, 2, "no pg_hba.conf entry")
 

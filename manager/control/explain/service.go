@@ -252,7 +252,11 @@ func (e *explainer) job(svc *modelv1.Service) {
 	case modelv1.JobRunState_JOB_RUN_STATE_FAILED:
 		e.add(rankStopped, fmt.Sprintf("%s: run %d failed: %s", name, run.GetNumber(), run.GetMessage()), "ctl service logs --tail 20 "+name, next)
 	case modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT:
-		e.add(rankStopped, fmt.Sprintf("%s: run %d was stopped: %s", name, run.GetNumber(), run.GetMessage()), "ctl service update --schedule-deadline TIME "+name, next)
+		command := "ctl service update --schedule-deadline TIME " + name
+		if svc.GetOneOff() != nil {
+			command = "ctl service logs --tail 20 " + name
+		}
+		e.add(rankStopped, fmt.Sprintf("%s: run %d was stopped: %s", name, run.GetNumber(), run.GetMessage()), command, next)
 	}
 	if run.GetLeftOut() > 0 {
 		e.add(rankDegraded, fmt.Sprintf("%s: run %d has left out %s", name, run.GetNumber(), countNodes(run.GetLeftOut())), "ctl service update --force "+name, run.GetLeftOutReasons()...)

@@ -207,6 +207,9 @@ func (e *explainer) loop(t *store.Task) reason {
 
 // noRestart explains why the restart policy of a service starts no other task.
 func noRestart(svc *modelv1.Service) string {
+	if svc.GetOneOff() != nil {
+		return "a one-off job gets no second task"
+	}
 	again := ", so it starts no other task: ctl service update --force " + svc.GetSpec().GetName() + " does"
 	if policy := svc.GetSpec().GetRestart(); policy.GetMaxAttempts() > 0 && policy.GetCondition() != modelv1.RestartCondition_RESTART_CONDITION_NONE {
 		restarts := "1 restart"

@@ -35,8 +35,11 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 	if err := checkExec(start); err != nil {
 		return err
 	}
-	node, err := s.openTask(client.Context(), dispatchv1.StreamKind_STREAM_KIND_EXEC, start, &start.Ref,
-		"asked to run "+usedProgram(start.GetCommand()[0]))
+	program := "the command of its job"
+	if !start.GetTaskCommand() {
+		program = usedProgram(start.GetCommand()[0])
+	}
+	node, err := s.openTask(client.Context(), dispatchv1.StreamKind_STREAM_KIND_EXEC, start, &start.Ref, "asked to run "+program)
 	if err != nil {
 		return err
 	}
@@ -47,7 +50,11 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 
 func checkExec(start *controlv1.ExecStart) error {
 	var fs faults.List
-	fs.Check(len(start.GetCommand()) > 0 && start.GetCommand()[0] != "", "the command is missing")
+	if start.GetTaskCommand() { // an older agent would run another command, which the audit trail does not name
+		fs.Check(len(start.GetCommand()) == 0 && !start.GetDetach(), "the command of a job cannot be replaced or detached")
+	} else {
+		fs.Check(len(start.GetCommand()) > 0 && start.GetCommand()[0] != "", "the command is missing")
+	}
 	fs.Check(proto.Size(start) <= maxExecBytes, "the command and its environment have %d bytes: at most %d", proto.Size(start), maxExecBytes)
 	fs.Check(start.GetDir() == "" || start.GetDir()[0] == '/', "working directory %.100q: want an absolute path", start.GetDir())
 	fs.Check(!start.GetDetach() || !start.GetStdin(), "a detached program has no input")

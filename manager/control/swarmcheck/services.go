@@ -36,6 +36,8 @@ func eachService(check templateCheck) func(*store.Snapshot) weaknesses {
 // serviceWeakness returns a weakness of a service. Only one of its target has commands, because others would undo an update.
 func serviceWeakness(svc *modelv1.Service, ofTarget bool, detail string, commands []string) weaknesses {
 	switch {
+	case svc.GetOneOff() != nil: // it cannot change, and its source has a finding of its own
+		return nil
 	case !ofTarget:
 		detail, commands = detail+", until its update has completed", nil
 	case runsAtUpdate(svc):

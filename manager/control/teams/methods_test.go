@@ -53,6 +53,7 @@ var openMethods = map[string]string{
 	"RotateConfig": `ref: "shop_conf" data: "a"`, "RemoveConfig": `ref: "shop_idle"`,
 	"CreateVolume": `name: "shop_new" node: "dev02"`, "ListVolumes": "", "GetVolume": `ref: "shop_data"`, "RemoveVolume": `ref: "shop_data"`,
 	"MoveVolume": `ref: "shop_idle" node: "dev03"`, "UnpinVolume": `ref: "shop_idle"`,
+	"RunService":     `ref: "shop_web" image: "alpine" share_volumes: true`,
 	"ReplaceVolumes": `sources {key: "shop_new" value: "shop_idle"} node: "dev02"`,
 }
 

@@ -39,6 +39,7 @@ func TestEachKindOfRequestToANodeIsClosedOrLimitedToTheTeam(t *testing.T) {
 			return map[string]proto.Message{
 				"EXEC": &controlv1.ExecStart{Ref: t.ID.String()}, "COPY_FROM": &controlv1.CopyFromRequest{Ref: t.ID.String()}, "COPY_TO": &controlv1.CopyToStart{Ref: t.ID.String()},
 				"PROCESSES": &controlv1.ListProcessesRequest{Ref: t.ID.String()}, "STATS": &controlv1.NodeStatsRequest{Tasks: [][]byte{t.ID.Bytes()}},
+				"FORWARD":       &controlv1.ForwardStart{Ref: t.ID.String()},
 				"READ_LOGS":     &localv1.ReadLogsRequest{Tasks: []*localv1.LogPosition{{Task: t.ID.Bytes()}}},
 				"CREATE_VOLUME": &dispatchv1.CreateVolumeRequest{Name: name}, "REMOVE_VOLUME": &dispatchv1.RemoveVolumeRequest{Name: name},
 				"RENAME_VOLUME": &dispatchv1.RenameVolumeRequest{Name: "shop_db", Source: name, KeepAs: "shop_old"},
@@ -118,6 +119,7 @@ func TestEachMethodOfASnapshotHidesOthers(t *testing.T) {
 		pool := []any{
 			task, task.Node, swarmtest.Num(2), bank.Node(task.Node), swarmtest.ID(bank.NetworkByName("front").GetId()), uint64(1), store.KindService, store.KindTask,
 			modelv1.FileKind_FILE_KIND_SECRET, store.ClaimServiceName, "", &modelv1.PublishedPort{}, &modelv1.Login{},
+			&modelv1.Service{OneOff: &modelv1.OneOff{SourceName: "bank_web"}},
 		}
 		for _, v := range foreignValues(bank) {
 			if pool = append(pool, v.Interface()); reflect.TypeOf(v.Interface()) == reflect.TypeFor[[]byte]() {
