@@ -69,8 +69,8 @@ type taskCommand struct {
 }
 
 // Wait also ends the container.
-func (p taskCommand) Wait() (exec.Exit, error) {
-	exit, err := p.Process.Wait()
-	p.end(err == nil && exit.Code == 0)
+func (c taskCommand) Wait() (exec.Exit, error) {
+	exit, err := c.Process.Wait()
+	c.end(err == nil && exit.Code == 0)
 	return exit, err
 }

@@ -61,7 +61,7 @@ func runOnce(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Dur
 		return err
 	}
 	s.Warnings(resp.GetWarnings())
-	job := &oneOff{api: api, limit: limit, id: formatter.ID(resp.GetId()), name: cmp.Or(resp.GetName(), formatter.ID(resp.GetId())), shown: map[string]bool{}}
+	job := &oneOffJob{api: api, limit: limit, id: formatter.ID(resp.GetId()), name: cmp.Or(resp.GetName(), formatter.ID(resp.GetId())), shown: map[string]bool{}}
 	switch {
 	case c.Bool("detach"):
 		return s.Println("%s", job.name)

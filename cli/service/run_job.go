@@ -25,8 +25,8 @@ const outputRound = 10 * time.Second
 
 var errJobRemoved = errors.New("it was removed, so the result of its command is unknown")
 
-// A oneOff is the job of "ctl service run".
-type oneOff struct {
+// A oneOffJob is the job of "ctl service run".
+type oneOffJob struct {
 	api      *conn.Conn
 	limit    time.Duration // for an answer of the managers
 	id, name string
@@ -39,19 +39,19 @@ type oneOff struct {
 	shown    map[string]bool // warnings
 }
 
-func (j *oneOff) ended() bool { return j.run.GetEndedAt() != 0 }
-func (j *oneOff) exited() bool {
+func (j *oneOffJob) ended() bool { return j.run.GetEndedAt() != 0 }
+func (j *oneOffJob) exited() bool {
 	return j.task.GetStatus() != nil && j.task.GetStatus().ExitCode != nil
 }
 
 // started reports whether the container is known to have run, and unstarted whether it is known that it has not.
-func (j *oneOff) started() bool { return j.task.GetRanAt() != 0 || j.exited() }
-func (j *oneOff) unstarted() bool {
+func (j *oneOffJob) started() bool { return j.task.GetRanAt() != 0 || j.exited() }
+func (j *oneOffJob) unstarted() bool {
 	return len(j.task.GetNode()) == 0 || j.task.GetStatus().GetState() == taskstate.Rejected
 }
 
 // await reads the state of the job until it has ended or done returns true.
-func (j *oneOff) await(ctx context.Context, done func() bool) error {
+func (j *oneOffJob) await(ctx context.Context, done func() bool) error {
 	reached := errors.New("reached")
 	handle := func(m *controlv1.WatchServiceResponse) error {
 		svc := m.GetService().GetService()
@@ -86,7 +86,7 @@ func (j *oneOff) await(ctx context.Context, done func() bool) error {
 	return ctx.Err()
 }
 
-func (j *oneOff) warn(text string) {
+func (j *oneOffJob) warn(text string) {
 	if !j.shown[text] {
 		j.shown[text] = true
 		j.api.Streams().Warn(text)
@@ -94,7 +94,7 @@ func (j *oneOff) warn(text string) {
 }
 
 // attach starts the command of an interactive job.
-func (j *oneOff) attach(ctx context.Context, start *controlv1.ExecStart) error {
+func (j *oneOffJob) attach(ctx context.Context, start *controlv1.ExecStart) error {
 	if err := j.await(ctx, j.started); err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (j *oneOff) attach(ctx context.Context, start *controlv1.ExecStart) error {
 }
 
 // follow prints the output, and returns the result. The job stays if its log can show more than ctl has.
-func (j *oneOff) follow(ctx context.Context) error {
+func (j *oneOffJob) follow(ctx context.Context) error {
 	err := j.printUntilEnd(ctx)
 	switch {
 	case ctx.Err() != nil:
@@ -124,7 +124,7 @@ func (j *oneOff) follow(ctx context.Context) error {
 	return j.result()
 }
 
-func (j *oneOff) printUntilEnd(ctx context.Context) error {
+func (j *oneOffJob) printUntilEnd(ctx context.Context) error {
 	hasOutput := func() bool { return j.started() && !j.complete }
 	for {
 		if err := j.await(ctx, hasOutput); err != nil || !hasOutput() {
@@ -138,7 +138,7 @@ func (j *oneOff) printUntilEnd(ctx context.Context) error {
 }
 
 // printOutput continues the output for at most outputRound.
-func (j *oneOff) printOutput(ctx context.Context) error {
+func (j *oneOffJob) printOutput(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx) // at a deadline, the manager could end the stream first
 	defer stop()
 	defer time.AfterFunc(outputRound, stop).Stop()
@@ -159,7 +159,7 @@ func (j *oneOff) printOutput(ctx context.Context) error {
 }
 
 // print writes each line to its stream, as the command has written it.
-func (j *oneOff) print(m *controlv1.ReadServiceLogsResponse) error {
+func (j *oneOffJob) print(m *controlv1.ReadServiceLogsResponse) error {
 	for _, l := range m.GetLines() {
 		to, text := j.api.Streams().Out, l.GetText()
 		if l.GetStderr() {
@@ -180,14 +180,14 @@ func (j *oneOff) print(m *controlv1.ReadServiceLogsResponse) error {
 }
 
 // hasResult reports whether the command has ended by itself. One that was stopped can exit with 0 before its work is done.
-func (j *oneOff) hasResult() bool {
+func (j *oneOffJob) hasResult() bool {
 	status := j.task.GetStatus()
 	failed := status.GetState() == taskstate.Failed && status.GetExitCode() != 0 && !j.task.GetHostLost()
 	return failed || j.run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED
 }
 
 // result returns the exit status of an ended job, or why it has none.
-func (j *oneOff) result() error {
+func (j *oneOffJob) result() error {
 	code, text := j.task.GetStatus().GetExitCode(), j.task.GetStatus().GetError()
 	switch {
 	case j.unstarted():
@@ -204,7 +204,7 @@ func (j *oneOff) result() error {
 	return nil
 }
 
-func (j *oneOff) reason() string {
+func (j *oneOffJob) reason() string {
 	if text := j.task.GetStatus().GetError(); text != "" {
 		return text
 	}
@@ -212,7 +212,7 @@ func (j *oneOff) reason() string {
 }
 
 // remove removes the job, also after an interrupt. A failure does not hide the result of the command.
-func (j *oneOff) remove(ctx context.Context) {
+func (j *oneOffJob) remove(ctx context.Context) {
 	_, err := conn.ChangeInTime(context.WithoutCancel(ctx), j.api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: j.id})
 	if err != nil && !errdefs.IsNotFound(err) {
 		j.warn(fmt.Sprintf("job %s was not removed: %v; remove it with: ctl service rm %s", j.name, err, j.name))

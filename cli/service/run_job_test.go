@@ -25,7 +25,7 @@ func TestOnlyACommandThatEndedByItselfGivesItsExitCode(t *testing.T) {
 		`node: "n" status {state: TASK_STATE_REJECTED error: "no image"}`:            "125 job j did not start: no image",
 		``: "125 job j did not start: why",
 	} {
-		j := &oneOff{name: "j", task: &modelv1.Task{}, run: &modelv1.JobRun{State: modelv1.JobRunState_JOB_RUN_STATE_FAILED, Message: "why"}}
+		j := &oneOffJob{name: "j", task: &modelv1.Task{}, run: &modelv1.JobRun{State: modelv1.JobRunState_JOB_RUN_STATE_FAILED, Message: "why"}}
 		if err := prototext.Unmarshal([]byte(task), j.task); err != nil {
 			t.Fatal(err)
 		}
