@@ -136,6 +136,34 @@ func TestAConnectionFromTheSameNodeIsPassedOn(t *testing.T) {
 	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.12") {
 		expect(t, p.c2, server, "c3 saw "+client)
 	}
+
+	p.t2.Ready, p.t3.Ready = true, false
+	stranger := p.Task(2, &dispatchv1.NetworkService{}, p.Network("other", "10.0.2.0/24"), "10.0.2.12")
+	p.apply(5, p.h2)
+	for server, client := range inBothFamilies("10.0.1.19", "10.0.1.19") {
+		expect(t, p.c2, server, "c2 saw "+client)
+	}
+	expectRefused(t, p.h2.attach("stranger", stranger), "10.0.1.19", unix.EHOSTUNREACH)
+}
+
+// TestAUDPClientReachesTheNextOwnerOfAnAddress: members of a cluster send from one port, so their flows never end.
+func TestAUDPClientReachesTheNextOwnerOfAnAddress(t *testing.T) {
+	p := newPair(t, newWire(t))
+	serveUDP(t, p.c1)
+	task := p.Task(2, p.Services[0], p.Networks[0], "10.0.1.19")
+	p.t1.Ready, p.t2.Ready, task.Ready, task.Stopping = true, false, false, true
+	p.set(3)
+	p.h1.applied()
+	p.h2.applied()
+	ask := udpClientIn(t, p.c2.kernel, "10.0.1.19:53")
+	_, _ = ask() // begins the flow
+	p.Tasks = slices.DeleteFunc(p.Tasks, func(other *dispatchv1.NetworkTask) bool { return other == task })
+	p.set(4)
+	p.h2.applied()
+	task = p.Task(1, &dispatchv1.NetworkService{}, p.Networks[0], "10.0.1.19")
+	p.set(5)
+	serveUDP(t, p.h1.attach("next", task))
+	answersSoon(t, ask, "next")
 }
 
 // TestAPeerCannotUseTheHardwareAddressOfAnother sends packets as the kernel's WireGuard delivers them: through a link of its name.
