@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/netip"
 	"os"
 	"strconv"
 	"syscall"
@@ -71,12 +70,11 @@ func (c *controller) networkOf(thread uint32) (*os.File, error) {
 
 // dialLoopback connects in the namespace of its thread. It uses no name, which Go would dial on other threads.
 func dialLoopback(ctx context.Context, port uint16) (net.Conn, error) {
-	dialer := net.Dialer{KeepAlive: -1}
-	conn, err4 := dialer.DialContext(ctx, "tcp4", fmt.Sprintf("127.0.0.1:%d", port))
+	conn, err4 := dialListener(ctx, fmt.Sprintf("127.0.0.1:%d", port))
 	if err4 == nil || lacksResources(err4) {
 		return conn, err4
 	}
-	conn, err6 := dialer.DialContext(ctx, "tcp6", netip.AddrPortFrom(netip.IPv6Loopback(), port).String())
+	conn, err6 := dialListener(ctx, fmt.Sprintf("[::1]:%d", port))
 	if err6 == nil || lacksResources(err6) {
 		return conn, err6
 	}
@@ -84,6 +82,29 @@ func dialLoopback(ctx context.Context, port uint16) (net.Conn, error) {
 		err4 = errno
 	}
 	return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, err4)
+}
+
+// dialListener connects to a loopback address. Without a listener, a socket can get the port itself and connect to itself.
+// Such a socket closes with a reset, or it would keep the port from the program for a minute.
+func dialListener(ctx context.Context, address string) (net.Conn, error) {
+	dialer := net.Dialer{KeepAlive: -1, Control: resetAtClose}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	if conn.LocalAddr().String() == address {
+		return nil, errors.Join(syscall.ECONNREFUSED, conn.Close())
+	}
+	if socket, ok := conn.(*net.TCPConn); ok {
+		_ = socket.SetLinger(-1) // fails only for a closed socket
+	}
+	return conn, nil
+}
+
+func resetAtClose(_, _ string, socket syscall.RawConn) error {
+	return socket.Control(func(fd uintptr) {
+		_ = syscall.SetsockoptLinger(int(fd), syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1}) // the socket is open
+	})
 }
 
 // lacksResources reports whether the agent has no file descriptor or memory for a socket.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -39,6 +40,11 @@ func TestDialReachesOnlyTheLoopbackOfARunningContainer(t *testing.T) {
 	dial("IPv6", own, listen(inside, "tcp6", "[::1]:81"), nil)
 	dial("a port of the host", own, ofHost, exec.ErrNoConnection)
 	dial("in the host's network", shared, ofHost, nil)
+	th.must(netns.Do(inside, func() error {
+		return os.WriteFile("/proc/sys/net/ipv4/ip_local_port_range", []byte("50000 50000"), 0o600)
+	}))
+	dial("a closed port that is also the source port", own, 50000, exec.ErrNoConnection)
+	listen(inside, "tcp", ":50000") // the attempt has left the port free
 	th.must(errors.Join(own.Remove(t.Context()), shared.Remove(t.Context())))
 	dial("after the end", own, 80, exec.ErrGone)
 	dial("after the end, in the host's network", shared, ofHost, exec.ErrGone)
