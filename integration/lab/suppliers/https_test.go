@@ -63,7 +63,7 @@ func TestTheGuideRenewsACertificateWithoutAFailedRequest(t *testing.T) {
 	s.do(s.code("https", "## Start the proxy", realTraefik))
 	roots := s.startPebble()
 	s.do(s.code("https", "## Get and renew", "acme-v02.api.letsencrypt.org/directory=pebble:14000/dir", "23 4 * * *="+distantSchedule(),
-		"goacme/lego:v4.9.1=--config pebble.crt -e LEGO_CA_CERTIFICATES=/pebble.crt "+mountLibc()+mount("/tmp/bin/lego", "/lego")+"alpine"))
+		"goacme/lego:v4.9.1=--config pebble.crt -e LEGO_CA_CERTIFICATES=/pebble.crt "+mountLibc()+mount("/tmp/bin/lego", "/usr/bin/lego")+"alpine"))
 	first := s.servedSerial(roots)
 	s.runIdleJob("renew", "traefik")
 	s.wantIssued(1)
