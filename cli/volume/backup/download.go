@@ -80,7 +80,12 @@ func (r *restore) continues(job *controlv1.ServiceView) bool {
 // download returns the new volumes when they are complete. It trusts no earlier run: a new one keeps the files that are right,
 // and verifies them.
 func (r *restore) download(ctx context.Context) (d download, err error) {
-	if earlier := r.earlierJob(); r.continues(earlier) && r.hasVolumes(ctx, earlier) {
+	earlier := r.earlierJob()
+	resumable, err := r.isResumable(ctx, earlier)
+	if err != nil {
+		return d, err
+	}
+	if resumable {
 		d = download{idOf(earlier), sourcesOf(earlier.GetTemplate())}
 		r.api.Streams().Info("Continuing with job %s.", nameOf(earlier))
 		err = r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
@@ -102,13 +107,22 @@ func (r *restore) download(ctx context.Context) (d download, err error) {
 	return d, err
 }
 
-// hasVolumes reports whether all volumes of a download are still pinned under their names.
-func (r *restore) hasVolumes(ctx context.Context, job *controlv1.ServiceView) bool {
+// isResumable reports whether job downloads the wanted backup, and all its volumes are still pinned under their names.
+func (r *restore) isResumable(ctx context.Context, job *controlv1.ServiceView) (bool, error) {
 	sources := sourcesOf(job.GetTemplate())
-	return len(sources) == len(r.volumes) && !slices.ContainsFunc(r.volumes, func(volume string) bool {
-		resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: sources[volume]})
-		return err != nil || !resp.GetVolume().GetPinned()
-	})
+	if !r.continues(job) || len(sources) != len(r.volumes) || slices.ContainsFunc(r.volumes, func(v string) bool { return sources[v] == "" }) {
+		return false, nil
+	}
+	for _, source := range sources {
+		resp, err := conn.ReadForChange(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: source})
+		if err != nil && !errdefs.IsNotFound(err) {
+			return false, err
+		}
+		if !resp.GetVolume().GetPinned() {
+			return false, nil
+		}
+	}
+	return true, nil
 }
 
 func (r *restore) downloadSpec() *modelv1.ServiceSpec {
