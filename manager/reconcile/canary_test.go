@@ -21,9 +21,11 @@ import (
 )
 
 // tryRevision gives service 0 a new revision with n canaries.
-func (tc *testCluster) tryRevision(n uint64) {
+func (tc *testCluster) tryRevision(n uint64) { tc.tryTemplate(&modelv1.TaskTemplate{}, n) }
+
+func (tc *testCluster) tryTemplate(template *modelv1.TaskTemplate, n uint64) {
 	svc := proto.CloneOf(tc.store.Snapshot().Service(serviceID(0)))
-	r := &modelv1.Revision{Service: svc.GetId(), Number: svc.GetLastRevision() + 1, Template: &modelv1.TaskTemplate{}}
+	r := &modelv1.Revision{Service: svc.GetId(), Number: svc.GetLastRevision() + 1, Template: template}
 	orchestrate.Revise(svc, r.GetNumber(), time.Now().UnixNano())
 	orchestrate.SetCanaries(svc, n)
 	tc.write(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: r}}, &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})

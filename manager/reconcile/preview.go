@@ -194,9 +194,12 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	sp := p.round.plannerOf(service)
 	o := outcome{global: servicemode.HasNodeSlots(sp.service.GetSpec())}
 	s := sp.situation(&o)
-	s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
-	for i, t := range s.Tasks {
-		s.Tasks[i].MayRun = t.MayRun && t.Node != p.lost
+	if p.lost.IsZero() {
+		s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
+	} else { // a lost slot waits for no successor, and an update or a drain must not stop the others early
+		for i, t := range s.Tasks {
+			s.Tasks[i].MayRun = t.MayRun && t.Node != p.lost
+		}
 	}
 	slots := sp.plan(s).Slots
 	if !o.global {

@@ -36,9 +36,13 @@ func PreviewLoss(snap *store.Snapshot, node id.ID) (losses []Loss, err error) {
 	p := NewPreview(after)
 	p.lost = node
 	ordinary, exclusive := make(map[id.ID]bool), make(map[id.ID]bool)
-	for t := range snap.TasksByNode(node) {
+	for t := range snap.Tasks() {
+		waits := t.HoldsReplica() && t.Node.IsZero() // the loop plans it in the same round, which affects the places of others
+		if !waits && (t.Node != node || !runsNow(t)) {
+			continue
+		}
 		switch spec := snap.Service(t.Service).GetSpec(); {
-		case !runsNow(t), servicemode.IsJob(spec):
+		case servicemode.IsJob(spec):
 		case spec.GetExclusive():
 			exclusive[t.Service] = true
 		default:
@@ -47,7 +51,9 @@ func PreviewLoss(snap *store.Snapshot, node id.ID) (losses []Loss, err error) {
 	}
 	for _, services := range []map[id.ID]bool{ordinary, exclusive} { // exclusive slots wait for the end of the lease
 		for _, service := range p.round.withDataFirst(sortedIDs(services)) {
-			losses = append(losses, p.loss(service))
+			if l := p.loss(service); l.Lost > 0 {
+				losses = append(losses, l)
+			}
 		}
 	}
 	return losses, nil
@@ -64,7 +70,7 @@ func (p *Preview) loss(service id.ID) Loss {
 	}
 	l, seen := Loss{Service: service, OnlyPerNodeLimit: true}, make(map[slotKey]bool)
 	for t := range snap.TasksByService(service) {
-		if !runsNow(t) || seen[slotOf(t)] {
+		if !runsNow(t) || t.Node != p.lost && !p.isReady(t.Node) || seen[slotOf(t)] {
 			continue
 		}
 		seen[slotOf(t)] = true
@@ -82,8 +88,13 @@ func (p *Preview) loss(service id.ID) Loss {
 	return l
 }
 
+// isReady reports whether the last reports about the tasks of a node still hold.
+func (p *Preview) isReady(node id.ID) bool {
+	return p.round.snap.Node(node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
+}
+
 func (p *Preview) hasSuccessorElsewhere(t *store.Task) bool {
-	return slices.ContainsFunc(slotTasks(p.round.snap, t.Service, slotOf(t)), func(o *store.Task) bool { return isPlaced(o) && o.Node != t.Node })
+	return slices.ContainsFunc(slotTasks(p.round.snap, t.Service, slotOf(t)), func(o *store.Task) bool { return isPlaced(o) && p.isReady(o.Node) })
 }
 
 func (p *Preview) fitsWithoutPerNodeLimit(t *store.Task) bool {

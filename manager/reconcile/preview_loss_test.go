@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/testenv"
+	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -62,10 +63,12 @@ func loseEachNode(t *testing.T, rng *rand.Rand) {
 			f.settleFor(20 * time.Second)
 			counts := make(map[id.ID]int)
 			for s := range services {
-				counts[serviceID(s)] = len(tc.tasks(s, running))
+				counts[serviceID(s)] = len(tc.tasks(s, func(t *store.Task) bool { return running(t) && f.up[int(t.Node[15])] }))
 			}
 			return counts
 		}
+		settled()
+		tc.beginLastingChange(rng, nodes)
 		for _, lost := range rng.Perm(nodes) {
 			want := settled()
 			losses, err := PreviewLoss(tc.store.Snapshot(), nodeID(lost))
@@ -80,4 +83,22 @@ func loseEachNode(t *testing.T, rng *rand.Rand) {
 			}
 		}
 	})
+}
+
+// beginLastingChange can begin a drain, or an update of service 0 that finds no room, has a long delay or waits for a promotion.
+func (tc *testCluster) beginLastingChange(rng *rand.Rand, nodes int) {
+	next := proto.CloneOf(tc.store.Snapshot().Revision(serviceID(0), 1).GetTemplate())
+	change := rng.IntN(5)
+	tc.t.Logf("lasting change %d", change)
+	switch next.Force++; change {
+	case 0:
+		tc.drainForEver(rng.IntN(nodes))
+	case 1:
+		next.Reservations.MemoryBytes = 100
+		tc.edit(0, next, nil)
+	case 2:
+		tc.edit(0, next, func(s *modelv1.Service) { s.Spec.Update.Delay = int64(time.Hour) })
+	case 3:
+		tc.tryTemplate(next, min(1, tc.store.Snapshot().Service(serviceID(0)).GetSpec().GetReplicated().GetReplicas()))
+	}
 }

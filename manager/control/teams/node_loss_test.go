@@ -75,3 +75,13 @@ func TestAnOlderClientGetsNoAdvisoryCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeLossCountsNoTaskOfANodeThatIsLostAlready(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.must(w.service(w.Server, "web", reservesLittle, "spec {global {}}", `template {placement {constraints: "node.hostname!=dev01"}}`))
+		w.run()
+		w.MarkDown(3, 1)
+		w.wantWeaknesses("node-loss", "web: without dev02, 0 of 1 tasks run []")
+	})
+}
