@@ -26,11 +26,12 @@ func check(s *iostreams.Streams) *cli.Command {
 			formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: advisoryChecks})
+			skip := c.StringSlice("skip")
+			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: unskipped(skip)})
 			if err != nil {
 				return objects.ExplainOldManager(err, `"swarm check"`)
 			}
-			r, err := newCheckReport(resp.GetChecks(), c.StringSlice("skip"))
+			r, err := newCheckReport(resp.GetChecks(), skip)
 			if err != nil {
 				return err
 			}
@@ -50,7 +51,7 @@ func check(s *iostreams.Streams) *cli.Command {
 // A checkReport is the output of "swarm check". Fields are added but never removed.
 type checkReport struct {
 	Findings []finding
-	// Skipped has the checks whose weaknesses were all accepted, and Passed those that have none.
+	// Skipped has the checks whose weaknesses were all accepted or that did not run, and Passed those that have none.
 	Skipped, Passed []string
 }
 
@@ -63,6 +64,11 @@ type finding struct {
 
 // advisoryChecks set no exit code, because a swarm that has passed with version 0.2 must still pass.
 var advisoryChecks = []string{"volume-backups", "node-loss"}
+
+// unskipped returns the advisory checks that the managers must run. In a large swarm, node-loss takes seconds.
+func unskipped(skip []string) []string {
+	return slices.DeleteFunc(slices.Clone(advisoryChecks), func(name string) bool { return slices.Contains(skip, name) })
+}
 
 // fails reports whether the finding sets the exit code.
 func (f finding) fails() bool { return !slices.Contains(advisoryChecks, f.Name) }
@@ -91,6 +97,11 @@ func newCheckReport(checks []*controlv1.SwarmCheck, skip []string) (checkReport,
 			r.Skipped = append(r.Skipped, f.Name)
 		default:
 			r.Findings = append(r.Findings, f)
+		}
+	}
+	for _, name := range advisoryChecks {
+		if slices.Contains(skip, name) && !slices.Contains(names, name) {
+			names, r.Skipped = append(names, name), append(r.Skipped, name)
 		}
 	}
 	for _, text := range skip {

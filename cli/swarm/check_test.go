@@ -1,6 +1,19 @@
 package swarm
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
+
+func TestASkippedAdvisoryCheckDoesNotRun(t *testing.T) {
+	t.Parallel()
+	if got := unskipped([]string{"node-loss", "volume-backups:db"}); !slices.Equal(got, []string{"volume-backups"}) {
+		t.Errorf("got a request for %v, want only volume-backups", got)
+	}
+	if r, err := newCheckReport(nil, []string{"node-loss"}); err != nil || !slices.Equal(r.Skipped, []string{"node-loss"}) {
+		t.Errorf("got %+v, %v; want node-loss as skipped", r, err)
+	}
+}
 
 func TestAnAdvisoryFindingSetsNoExitCode(t *testing.T) {
 	t.Parallel()

@@ -15,8 +15,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxLostNodes limits the previews, each of which reads all tasks. A weakness counts the other nodes.
-const maxLostNodes = 100
+// maxLostNodes limits the previews, each of which reads all tasks, so that the answer comes before the timeout of ctl.
+// A weakness counts the other nodes.
+func maxLostNodes(tasks int) int {
+	const maxNodes, maxTaskReads = 100, 1_000_000
+	return min(maxNodes, max(1, maxTaskReads/max(1, tasks)))
+}
 
 // A harm is the worst that the loss of one node does to a service.
 type harm struct {
@@ -39,7 +43,8 @@ func (h harms) add(service string, n *modelv1.Node, left int, text string) {
 
 // nodeLoss tries the loss of each node. It also reports what limits the answer.
 func nodeLoss(snap *store.Snapshot) (found weaknesses) {
-	all, critical, nodes := harms{}, criticalVoters(snap), fullestNodes(snap)
+	nodes, tasks := fullestNodes(snap)
+	all, critical, tried := harms{}, criticalVoters(snap), min(len(nodes), maxLostNodes(tasks))
 	for _, n := range critical {
 		for s := range snap.ExclusiveServices() {
 			if s.GetSpec().GetReplicated().GetReplicas() > 0 {
@@ -50,7 +55,7 @@ func nodeLoss(snap *store.Snapshot) (found weaknesses) {
 			found = append(found, weakness(display.NodeName(n), "without it, the managers have no quorum and replace no task", "ctl node ls")...)
 		}
 	}
-	for _, n := range nodes[:min(len(nodes), maxLostNodes)] {
+	for _, n := range nodes[:tried] {
 		losses, err := reconcile.PreviewLoss(snap, id.ID(n.GetId()))
 		if err != nil {
 			found = append(found, weakness(display.NodeName(n), "its loss could not be tried: "+err.Error())...)
@@ -67,7 +72,7 @@ func nodeLoss(snap *store.Snapshot) (found weaknesses) {
 	for _, service := range slices.Sorted(maps.Keys(all)) {
 		found = append(found, weakness(service, "without "+anyOf(all[service].nodes)+", "+all[service].text)...)
 	}
-	untried := weakIf(len(nodes) > maxLostNodes, fmt.Sprintf("of %d nodes, only the %d with the most tasks were tried", len(nodes), maxLostNodes))
+	untried := weakIf(len(nodes) > tried, fmt.Sprintf("of %d nodes, only the %d with the most tasks were tried", len(nodes), tried))
 	return slices.Concat(found, untried, unreserved(snap))
 }
 
@@ -122,12 +127,13 @@ func isServing(t *store.Task) bool {
 	return t.Run == 0 && t.HoldsReplica() && t.Observed == taskstate.Running
 }
 
-// fullestNodes returns the ready nodes that run tasks, those with the most first.
-func fullestNodes(snap *store.Snapshot) (nodes []*modelv1.Node) {
+// fullestNodes returns the ready nodes that run tasks, those with the most first, and the number of tasks that run.
+func fullestNodes(snap *store.Snapshot) (nodes []*modelv1.Node, all int) {
 	tasks := make(map[id.ID]int)
 	for t := range snap.Tasks() {
 		if isServing(t) {
 			tasks[t.Node]++
+			all++
 		}
 	}
 	for n := range snap.Nodes() {
@@ -136,7 +142,7 @@ func fullestNodes(snap *store.Snapshot) (nodes []*modelv1.Node) {
 		}
 	}
 	slices.SortStableFunc(nodes, func(a, b *modelv1.Node) int { return cmp.Compare(tasks[id.ID(b.GetId())], tasks[id.ID(a.GetId())]) })
-	return nodes
+	return nodes, all
 }
 
 // unreserved counts the tasks that fit on any node for the scheduler, however much memory they use.
