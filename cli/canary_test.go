@@ -46,3 +46,38 @@ func TestACanaryMeetsNoHealthyDependencyBeforeItsPromotion(t *testing.T) {
 	check(t, clitest.Run(t, s.swarm, "service", "promote", "shop_api"), 0, "shop_api\n", "converged")
 	check(t, s.run("deploy", "shop"), 0, "Updating service shop_web\nUpdating service shop_www\n", "4 out of 4 services")
 }
+
+func TestNoServiceIsPrunedWhileAnOldVersionWaitsForAPromotion(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
+	s.write("shop.yml", canaryFile+"  cache: {image: cache, deploy: *quick}\n")
+	wantInOrder(t, s.run("deploy", "shop").Err, "5 out of 5 services")
+	s.write("shop.yml", strings.ReplaceAll(canaryFile, "api:1", "api:2"))
+	const stays = "service shop_cache is not removed, because shop_api has a canary"
+	check(t, s.run("deploy", "--prune", "shop"), 0, "Updating service shop_api\n", stays)
+	check(t, s.run("deploy", "--prune", "shop"), 0, "", stays)
+	check(t, clitest.Run(t, s.swarm, "service", "promote", "shop_api"), 0, "shop_api\n", "converged")
+	check(t, s.run("deploy", "--prune", "shop"), 0, "Removing service shop_cache\n", "4 out of 4 services")
+}
+
+func TestAnExtensionInTheWrongPlaceIsNotIgnored(t *testing.T) {
+	t.Parallel()
+	for path, text := range map[string]string{
+		"web.deploy.x-skep":               "deploy: {x-skep: {exclusive: true}}",
+		"web.deploy.update_config.x-skep": "deploy: {update_config: {x-skep: {canary: 1}}}",
+		"web.healthcheck.x-skep":          "healthcheck: {x-skep: {health-tcp: 80}}",
+	} {
+		s := newStackTest(t)
+		s.write("shop.yml", "services: {web: {image: web, "+text+"}}")
+		check(t, s.run("deploy", "--detach", "shop"), 1, "", path)
+	}
+}
+
+func TestAServiceKeepsTheExtensionKeysOfTheOneThatItExtends(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
+	s.write("shop.yml", "services: {a: {image: db, x-skep: {exclusive: true}}, b: {extends: a, x-skep: {canary: 1}}}")
+	wantInOrder(t, s.run("diff", "shop").Out, "service shop_b", "x-skep.exclusive")
+}

@@ -1,17 +1,12 @@
 package stack
 
 import (
-	"context"
 	"fmt"
 	"maps"
+	"slices"
 
-	"github.com/containerd/errdefs"
-
-	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -26,7 +21,10 @@ func (u *update) addCanaries(old *controlv1.ServiceView, n uint64, revises bool)
 	case u.hasPassword && idle:
 		u.request.Canaries = n
 	}
-	if revises && u.request.GetCanaries() > 0 && !u.undoes(old) {
+	if u.leavesCanaries = r.Canaries > 0; revises {
+		u.leavesCanaries = u.request.GetCanaries() > 0 && (idle || !u.undoes(old))
+	}
+	if revises && u.leavesCanaries {
 		u.differences = append(u.differences, difference{"~", "update", "all tasks", fmt.Sprintf("%d until the promotion", u.request.GetCanaries())})
 	}
 	u.goal.Update = u.goal.Update || r.Canaries > 0 && !r.AwaitsPromotion // an earlier deployment has begun it
@@ -38,19 +36,22 @@ func (u *update) undoes(old *controlv1.ServiceView) bool {
 	return svc.GetPrevious() == svc.GetCurrent() && maps.Equal(templateSettings(old.GetPreviousTemplate()), templateSettings(u.request.GetTemplate()))
 }
 
-// checkCanaries adds a fault for each service whose canaries older managers would ignore.
-func (d *deployment) checkCanaries(ctx context.Context) error {
-	for _, s := range d.Services {
-		if s.Canaries == 0 {
-			continue
-		}
-		err := conn.NeedFeatureLevel(ctx, d.api, "a canary", featurelevel.Fifth)
-		if !errdefs.IsFailedPrecondition(err) { // no error: the level is enough for all services
-			return err
-		}
-		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With("x-skep", "canary"), Text: err.Error() + "; " + rpc.FeatureLevelHint})
+// postponeRemovals returns none of the removals if one of the services has canaries after its action. Most tasks then keep a
+// version that can need the removed services.
+func (d *deployment) postponeRemovals(removals, services []action) []action {
+	i := slices.IndexFunc(services, func(a action) bool { return a.leavesCanaries })
+	if i < 0 {
+		return removals
+	}
+	for _, a := range removals {
+		d.streams().Warn(a.object + " is not removed, because " + services[i].service + hasCanary(services[i].service))
 	}
 	return nil
+}
+
+// hasCanary ends the warning about an action that waits for the promotion of a service.
+func hasCanary(service string) string {
+	return fmt.Sprintf(` has a canary; deploy the stack again after "ctl service promote %s"`, service)
 }
 
 // awaitedPromotion returns a service whose canaries must be promoted before an action, or "". A dependency that is not required
@@ -70,7 +71,6 @@ func (seq *sequence) awaitedPromotion(a action) string {
 // postpone leaves an action to a deployment after the promotion of the service canary.
 func (seq *sequence) postpone(a action, canary string) {
 	if seq.postponed[a.service] = canary; a.text != "" {
-		seq.streams().Warn(fmt.Sprintf(`service %s is not deployed, because it depends on %s, which has a canary; deploy the stack again after "ctl service promote %s"`,
-			a.service, canary, canary))
+		seq.streams().Warn("service " + a.service + " is not deployed, because it depends on " + canary + ", which" + hasCanary(canary))
 	}
 }

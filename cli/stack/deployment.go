@@ -58,6 +58,8 @@ type action struct {
 	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
 	service   string
 	dependsOn []stackspec.Dependency
+	// leavesCanaries reports that the service needs a promotion afterwards.
+	leavesCanaries bool
 	// change is the request of the step for a trial, or nil. path is the place of its object in the stack files.
 	change *controlv1.TrialChange
 	path   stackspec.Path
@@ -69,10 +71,7 @@ type action struct {
 //
 // A missing external object is a fault. Its action only serves the trial, which would otherwise refuse each service that uses it.
 func (d *deployment) plan(ctx context.Context) ([]action, error) {
-	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles())
-	if d.c.Bool("prune") {
-		actions = append(actions, d.prunedServices()...)
-	}
+	var services, removals []action
 	for _, s := range d.orderedServices() {
 		if hasFault(d.Faults, s.Path) { // such as a taken name: the leader would get no further
 			continue
@@ -82,8 +81,12 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 			return nil, errors.Join(d.err(), err)
 		}
 		a.service, a.dependsOn, a.path = s.Spec.GetName(), s.DependsOn, s.Path
-		actions = append(actions, a)
+		services = append(services, a)
 	}
+	if d.c.Bool("prune") {
+		removals = d.postponeRemovals(d.prunedServices(), services)
+	}
+	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), removals, services)
 	err := d.try(ctx, actions)
 	return actions, errors.Join(d.err(), err)
 }

@@ -13,50 +13,64 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checkLevel adds a fault for each service with a setting that the swarm cannot run yet. It leaves out an empty entrypoint
-// with a warning instead: Docker Swarm ignores it, so stacks that have one must stay deployable during an upgrade.
-func (d *deployment) checkLevel(ctx context.Context) error {
-	if err := d.checkCanaries(ctx); err != nil {
-		return err
+// A levelNeed is a setting that managers below a feature level would ignore.
+type levelNeed struct {
+	level   uint32
+	setting string
+	at      stackspec.Path
+}
+
+// levelNeeds returns those of a service.
+func levelNeeds(s stackspec.Service) (needs []levelNeed) {
+	if setting := featurelevel.FourthLevelSetting(s.Template); setting != "" {
+		needs = append(needs, levelNeed{featurelevel.Fourth, setting, s.Path})
 	}
+	if s.Canaries > 0 {
+		needs = append(needs, levelNeed{featurelevel.Fifth, "a canary", s.Path.With("x-skep", "canary")})
+	}
+	if s.Template.GetContainer().GetHealth().GetProbe() != nil {
+		needs = append(needs, levelNeed{featurelevel.Fifth, "health-http or health-tcp", s.Path.With("x-skep")})
+	}
+	return needs
+}
+
+// checkLevel adds a fault for each setting that the swarm cannot run yet.
+func (d *deployment) checkLevel(ctx context.Context) error {
+	var reached uint32
 	for _, s := range d.Services {
-		setting := featurelevel.FourthLevelSetting(s.Template)
-		if setting == "" {
-			continue
-		}
-		err := conn.NeedFeatureLevel(ctx, d.api, setting, featurelevel.Fourth)
-		if !errdefs.IsFailedPrecondition(err) { // no error: the level is enough for all services
-			return err
-		}
-		text := err.Error() + "; " + rpc.FeatureLevelHint
-		c := s.Template.GetContainer()
-		if c.GetUserns() == modelv1.Userns_USERNS_HOST { // as all containers of this swarm
-			c.Userns = modelv1.Userns_USERNS_UNSPECIFIED
-		}
-		noEntrypoint := clusterspec.IsNoEntrypoint(c.GetCommand())
-		if noEntrypoint {
-			c.Command = nil
-		}
-		if featurelevel.FourthLevelSetting(s.Template) != "" {
-			d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: text})
-		} else if noEntrypoint {
-			d.streams().Warn(d.describe(stackspec.Fault{Path: s.Path.With("entrypoint"), Text: "no effect: " + text}))
+		for _, need := range levelNeeds(s) {
+			if need.level <= reached {
+				continue
+			}
+			switch err := conn.NeedFeatureLevel(ctx, d.api, need.setting, need.level); {
+			case err == nil:
+				reached = need.level
+			case !errdefs.IsFailedPrecondition(err):
+				return err
+			default:
+				if text := err.Error() + "; " + rpc.FeatureLevelHint; need.level != featurelevel.Fourth || !d.omitFourthLevel(s, text) {
+					d.Faults = append(d.Faults, stackspec.Fault{Path: need.at, Text: text})
+				}
+			}
 		}
 	}
 	return nil
 }
 
-// checkProbes adds a fault for each service whose probe older managers would ignore.
-func (d *deployment) checkProbes(ctx context.Context) error {
-	for _, s := range d.Services {
-		if s.Template.GetContainer().GetHealth().GetProbe() == nil {
-			continue
-		}
-		err := conn.NeedFeatureLevel(ctx, d.api, "health-http or health-tcp", featurelevel.Fifth)
-		if !errdefs.IsFailedPrecondition(err) { // no error: the level is enough for all services
-			return err
-		}
-		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With("x-skep"), Text: err.Error() + "; " + rpc.FeatureLevelHint})
+// omitFourthLevel removes the settings of level 4 that a service can do without, and reports whether no other is left. Docker
+// Swarm ignores an empty entrypoint, so stacks that have one must stay deployable during an upgrade.
+func (d *deployment) omitFourthLevel(s stackspec.Service, why string) bool {
+	c := s.Template.GetContainer()
+	if c.GetUserns() == modelv1.Userns_USERNS_HOST { // as all containers of this swarm
+		c.Userns = modelv1.Userns_USERNS_UNSPECIFIED
 	}
-	return nil
+	noEntrypoint := clusterspec.IsNoEntrypoint(c.GetCommand())
+	if noEntrypoint {
+		c.Command = nil
+	}
+	fits := featurelevel.FourthLevelSetting(s.Template) == ""
+	if fits && noEntrypoint {
+		d.warn(s.Path.With("entrypoint"), "no effect: %s", why)
+	}
+	return fits
 }

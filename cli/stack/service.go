@@ -30,7 +30,7 @@ const (
 	resolveNever   = "never"
 )
 
-// service returns the action that creates or updates a service, or an empty one if nothing changes.
+// service returns the action that creates or updates a service, or one without a step if nothing changes.
 func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, error) {
 	name := s.Spec.GetName()
 	old := d.have.services[name]
@@ -51,9 +51,9 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
-		return action{}, nil
+		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
-	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, u) }}, differences: u.differences}
+	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, u) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
 	u.request.RegistryAuth, a.change = auth, &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}}
 	if len(u.differences) > 0 {
 		a.text, a.sign, a.object = "Updating service "+name, "~", "service "+name
@@ -147,6 +147,8 @@ type update struct {
 	// hasPassword reports that a volume has a password. The managers return none, so only they can tell whether
 	// it has changed.
 	hasPassword bool
+	// leavesCanaries reports that the service needs a promotion afterwards.
+	leavesCanaries bool
 }
 
 // newUpdate compares a service with what it should be. The table keyless has the settings that stack files lack. The

@@ -128,9 +128,6 @@ func (d *deployment) checkState(ctx context.Context) error {
 	if err := d.checkLevel(ctx); err != nil {
 		return err
 	}
-	if err := d.checkProbes(ctx); err != nil {
-		return err
-	}
 	return d.checkPortsInUse(ctx)
 }
 

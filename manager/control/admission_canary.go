@@ -36,7 +36,7 @@ func (a *admission) setCanaries() error {
 			"keep the number, or go back first with: ctl service rollback "+service)
 	case was.Canaries == 0 && unfinished:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: a canary cannot begin before the last update or rollback has completed", service),
-			fmt.Sprintf(`try again later, or update without a canary; "ctl explain %s" shows the progress`, service))
+			fmt.Sprintf(`let it complete or roll it back, or update without a canary; "ctl explain %s" shows the progress`, service))
 	}
 	orchestrate.SetCanaries(a.svc, a.canaries)
 	return nil

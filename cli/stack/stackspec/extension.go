@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -38,6 +39,13 @@ func (t *translator) setExtension(out *Service, value any) {
 		default:
 			t.unsupported(at, "want one of the keys %s", ownKeys)
 		}
+	}
+}
+
+// checkExtensionPlace refuses x-skep in a part of a service, such as deploy. At the top of a file, it can hold an anchor.
+func (t *translator) checkExtensionPlace(at Path, extensions reflect.Value) {
+	if len(at) > 2 && extensions.MapIndex(reflect.ValueOf(ownKey)).IsValid() {
+		t.unsupported(at.With(ownKey), "want it directly below the service, beside image")
 	}
 }
 
