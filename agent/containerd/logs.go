@@ -46,6 +46,13 @@ func (c *controller) output(terminal bool) (cio.Creator, error) {
 	return shimOutput(cio.Config{Terminal: terminal, Stdout: stdout, Stderr: stderr}), nil
 }
 
+// endOutput completes the log of an ended container.
+func (c *controller) endOutput() {
+	if c.cfg.Output != nil {
+		_ = c.cfg.Output.End(c.spec.Task) // after a failure, only those who follow an empty log keep waiting
+	}
+}
+
 // journalFields returns the fields with which systemd's journal stores the output of a task: those of Docker,
 // and the selected labels. It returns nil if the log driver is not journald.
 func journalFields(s exec.Spec) (map[string]string, error) {

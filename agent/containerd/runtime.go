@@ -111,6 +111,8 @@ type Config struct {
 type Output interface {
 	// Create creates the pipes for the output of a task and returns their paths.
 	Create(logs.Task) (stdout, stderr string, err error)
+	// End completes the log of a task whose container has ended.
+	End(task id.ID) error
 	// Remove removes the stored output of a task, whose container has ended.
 	Remove(task id.ID) error
 }

@@ -32,6 +32,7 @@ func (c *controller) Wait(ctx context.Context) (exec.Exit, error) {
 		case ctx.Err() != nil:
 			return exec.Exit{}, ctx.Err()
 		case err == nil && end != nil:
+			c.endOutput()
 			return *end, nil
 		case errors.Is(err, exec.ErrGone):
 			return exec.Exit{}, cmp.Or(c.stopForgotten(ctx), err)

@@ -90,6 +90,27 @@ func writeFile(dir, name string, text []byte) error {
 	return durable.WriteFile(root, name, text)
 }
 
+// endedMode is the mode of a pipe whose container has ended. A further file could keep the writer from removing the directory.
+const endedMode = 0o400
+
+// End tells the writer that the container of a task has ended, so that it also completes a log without output. It can be repeated.
+func (p *Pipes) End(task id.ID) (err error) {
+	for _, name := range streams {
+		pipe, failed := os.OpenFile(filepath.Join(p.dir(task), name), os.O_RDWR|unix.O_NOFOLLOW, 0)
+		if failed == nil {
+			failed = errors.Join(pipe.Chmod(endedMode), pipe.Close()) // closing wakes the writer
+		}
+		err = errors.Join(err, ignoreMissing(failed))
+	}
+	return err
+}
+
+// hasEnded reports whether [Pipes.End] was called for a pipe.
+func hasEnded(pipe int) bool {
+	var info unix.Stat_t
+	return unix.Fstat(pipe, &info) == nil && info.Mode&0o777 == endedMode
+}
+
 // Remove removes the pipes and the log of a task. Its container must have ended.
 func (p *Pipes) Remove(task id.ID) error {
 	p.release(task)

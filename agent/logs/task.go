@@ -219,7 +219,7 @@ func (w *taskWriter) buffer(stream int) []byte {
 var errNoBuffers = errors.New("the buffers have no memory")
 
 // read waits for input and reads it. It returns io.EOF when the stream has ended. A pipe without a
-// writer has ended only if the container has written anything: before that, the container may not
+// writer has ended only if the container has written anything or has ended: before that, the container may not
 // run yet.
 func (w *taskWriter) read(stream int, buffer []byte) (n int, err error) {
 	pipe, err := w.pipes[stream].SyscallConn()
@@ -234,6 +234,7 @@ func (w *taskWriter) read(stream int, buffer []byte) (n int, err error) {
 				return true
 			}
 		}
+		ran := w.hasOutput() || hasEnded(int(fd)) // first, because the container can start and end after the read
 		for {
 			n, failed = unix.Read(int(fd), buffer)
 			if !errors.Is(failed, unix.EINTR) {
@@ -248,7 +249,7 @@ func (w *taskWriter) read(stream int, buffer []byte) (n int, err error) {
 			failed = errNoBuffers
 		case failed == nil && n == 0:
 			failed = io.EOF
-			return w.hasOutput()
+			return ran
 		}
 		return true
 	})

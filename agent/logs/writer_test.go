@@ -364,3 +364,18 @@ func TestMissingDirectoryStopsNoContainer(t *testing.T) {
 	next.print(next.stdout, "next\n")
 	n.until("the log of the next container", func() bool { return strings.HasSuffix(next.text(0), "stdout F next\n") })
 }
+
+func TestALogWithoutOutputIsCompleteWhenItsContainerHasEnded(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t)
+	n.write()
+	c := n.start(Task{})
+	n.until("the log exists", func() bool { _, err := os.Stat(c.path(0)); return err == nil })
+	c.exit()
+	for range 2 {
+		if err := n.pipes.End(c.task.ID); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitEnd()
+	}
+}
