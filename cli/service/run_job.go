@@ -23,6 +23,9 @@ import (
 // outputRound is how long ctl follows the output before it reads the state of the job again. The log of a lost task never ends.
 const outputRound = 10 * time.Second
 
+// A log has room for more than safeLogBytes, so a reader that has got less has missed nothing. It adds linePrefix bytes to each line.
+const safeLogBytes, linePrefix = 19 << 20, 40
+
 var errJobRemoved = errors.New("it was removed, so the result of its command is unknown")
 
 // A oneOffJob is the job of "ctl service run".
@@ -36,6 +39,7 @@ type oneOffJob struct {
 	// printed is the last line of the output so far, and complete is true if no other follows.
 	printed  localv1.LogPosition
 	complete bool
+	logBytes int             // that the printed lines took in the log
 	shown    map[string]bool // warnings
 }
 
@@ -102,7 +106,26 @@ func (j *oneOffJob) attach(ctx context.Context, start *controlv1.ExecStart) erro
 		return fmt.Errorf("job %s did not start: %s", j.name, j.reason())
 	}
 	start.Ref = formatter.ID(j.task.GetId())
-	return exec.Attach(ctx, j.api, start, j.limit)
+	exit := exec.Attach(ctx, j.api, start, j.limit)
+	if exit != nil && !errors.As(exit, new(iostreams.Status)) {
+		return exit
+	}
+	// Only the end of the job shows whether the swarm has stopped the command. An interrupt was meant for the command.
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), j.limit)
+	defer stop()
+	switch err := j.await(ctx, j.ended); {
+	case errors.Is(err, errJobRemoved):
+		return err
+	case err != nil:
+		return j.unknown(err.Error())
+	case !j.hasResult(), exit == nil && j.task.GetStatus().GetExitCode() != 0: // the container has ended before all output was read
+		return j.unknown(j.reason())
+	}
+	return exit
+}
+
+func (j *oneOffJob) unknown(why string) error {
+	return fmt.Errorf("job %s: the result of the command is unknown: %s", j.name, why)
 }
 
 // follow prints the output, and returns the result. The job stays if its log can show more than ctl has.
@@ -171,6 +194,9 @@ func (j *oneOffJob) print(m *controlv1.ReadServiceLogsResponse) error {
 		if _, err := iostreams.Raw(to).Write(text); err != nil {
 			return fmt.Errorf("write the output: %w", err)
 		}
+		if j.logBytes += linePrefix + len(text); j.logBytes > safeLogBytes {
+			j.warn("the output is larger than the log of the job, so lines can be missing; with --interactive, none is lost")
+		}
 		j.printed.After = max(j.printed.GetAfter(), l.GetTime())
 	}
 	for _, text := range m.GetWarnings() {
@@ -193,8 +219,7 @@ func (j *oneOffJob) result() error {
 	case j.unstarted():
 		return fmt.Errorf("job %s did not start: %s", j.name, j.reason())
 	case !j.hasResult():
-		return iostreams.WithHint(fmt.Errorf("job %s: the result of the command is unknown: %s", j.name, j.reason()),
-			"check what it has done before you repeat it; its output stays for an hour: ctl service logs "+j.name)
+		return iostreams.WithHint(j.unknown(j.reason()), "check what it has done before you repeat it; its output stays for an hour: ctl service logs "+j.name)
 	case text != "" && text != phrase.NonZeroExit(code): // such as a lack of memory
 		j.warn(text)
 	}

@@ -2,13 +2,17 @@ package service
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/exec"
 	"github.com/skep-project/skep/cli/iostreams"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -32,6 +36,18 @@ func TestOnlyACommandThatEndedByItselfGivesItsExitCode(t *testing.T) {
 		err := exec.Failed(j.result())
 		if got := fmt.Sprint(iostreams.Code(err), " ", err); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: got %q, want %q", task, got, want)
+		}
+	}
+}
+
+func TestOutputThatCanHaveGapsGetsAWarning(t *testing.T) {
+	t.Parallel()
+	for lines, want := range map[int]int{400_000: 0, 500_000: 1} { // two files of a log hold 511,500 empty lines
+		var stderr strings.Builder
+		j := &oneOffJob{api: conn.New(&iostreams.Streams{Out: io.Discard, Err: &stderr}, nil), shown: map[string]bool{}}
+		err := j.print(&controlv1.ReadServiceLogsResponse{Lines: make([]*localv1.LogLine, lines)})
+		if err != nil || strings.Count(stderr.String(), "lines can be missing") != want {
+			t.Errorf("%d lines: got %q, %v; want %d warnings", lines, &stderr, err, want)
 		}
 	}
 }

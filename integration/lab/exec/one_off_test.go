@@ -30,6 +30,12 @@ func oneOffCommands(s *fixture.Stage) {
 	s.Must("m2", `seq 20000 | cmp - /tmp/out && cat /tmp/err`, value)
 	s.MustExit("m2", `echo 'echo $DB $A $(id -u); exit 3' | ctl service run -i -e A=b -u 7 --image alpine --entrypoint sh shop_app`, 3, value+" b 7")
 	s.Must("m2", `script -qec 'ctl service run -it shop_app tty' /dev/null`, "/dev/pts/")
+	s.Must("m2", `echo "[$(ctl service run web true 2>&1)]"`, "[]")
+	// A command that is stopped has no result, whatever its exit code.
+	s.Must("m2", `(ctl service run -i web sh -c 'trap "exit 0" TERM; echo began; sleep 1d & wait'; echo "code $?") </dev/null >/tmp/stopped 2>&1 &`)
+	s.Until("m2", `cat /tmp/stopped`, "began")
+	s.Must("m2", `ctl service rm $(`+jobs+`)`)
+	s.Until("m2", `cat /tmp/stopped`, "code 125")
 	s.MustExit("m2", `ctl service run web no-such-program`, 125, "did not start", "no-such-program")
 	s.MustExit("m2", `ctl service run --image '' web true`, 125, "--image is missing or empty")
 	s.Until("m1", `ctl audit ls --action RunService --format '{{.Objects}}'`, `created from service shop_app, program "sh", image docker.io/library/alpine`)
