@@ -3,6 +3,7 @@ package virtualtime
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -92,5 +93,36 @@ func oneOffHistory(c *cluster, seed uint64) {
 		defer stop()
 		resp, err := ms[0].control().ListServices(ctx, &controlv1.ListServicesRequest{Filter: &controlv1.Filter{Modes: []string{"replicated-job"}}})
 		return err == nil && len(resp.GetServices()) == 0
+	})
+}
+
+func TestDockersAPIShowsAOneOffJobAndCanOnlyRemoveIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		api := newDockerClient(t, m)
+		api.create("/services", `{"Name":"web","Labels":{"traefik.enable":"true"},"TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}`)
+		resp, err := m.control().RunService(t.Context(), &controlv1.RunServiceRequest{RequestId: requestID(), Ref: "web"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.until(time.Minute, "the job runs", func() bool { return len(m.tasks(resp.GetName(), isRunning)) == 1 })
+		var job struct {
+			Version struct{ Index uint64 }
+			Spec    map[string]any
+		}
+		path := "/services/" + resp.GetName()
+		if api.send(http.MethodGet, path, "", &job); settingText(job.Spec, "Mode.ReplicatedJob.TotalCompletions") != "1" {
+			t.Errorf("got %v, want a job with one task", job.Spec)
+		}
+		for _, list := range []string{`/services?filters={"label":["traefik.enable"]}`, `/tasks?filters={"service":["web"]}`} {
+			var found []any
+			if api.send(http.MethodGet, list, "", &found); len(found) != 1 {
+				t.Errorf("%s: got %v, want only the source", list, found)
+			}
+		}
+		for _, query := range []string{"", "&rollback=previous"} {
+			api.refused(http.MethodPost, fmt.Sprint(path, "/update?version=", job.Version.Index, query), jsonText(job.Spec), "can only be removed")
+		}
+		api.send(http.MethodDelete, path, "", nil)
 	})
 }

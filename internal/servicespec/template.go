@@ -26,6 +26,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/identityspec"
+	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -42,6 +43,7 @@ func (f *findings) template(t *modelv1.TaskTemplate) {
 	}
 	f.container(t.GetContainer())
 	f.resources(t.GetReservations(), t.GetLimits())
+	f.launcherRoom(t)
 	f.ports(t.GetHostPorts())
 	f.logDriver(t.GetLogDriver())
 	identityspec.Complete(&f.List, t)
@@ -120,6 +122,14 @@ func (f *findings) image(typed string) string {
 		return typed
 	}
 	return reference.TagNameOnly(named).String()
+}
+
+// launcherThreads is how many threads the launcher of secret variables can need. With a lower limit of processes, it crashes.
+const launcherThreads = 6
+
+func (f *findings) launcherRoom(t *modelv1.TaskTemplate) {
+	pids := t.GetLimits().GetPids()
+	f.Check(pids <= 0 || pids >= launcherThreads || !secretenv.Any(t.GetContainer().GetEnv()), "limit of pids %d: at least %d with a secret in a variable", pids, launcherThreads)
 }
 
 func (f *findings) resources(reserved *modelv1.Resources, limits *modelv1.Limits) {

@@ -29,6 +29,9 @@ import (
 // A one-off job is stopped at its deadline. A request for a later one than the maximum is refused.
 const defaultOneOffDeadline, maxOneOffDeadline = 24 * time.Hour, 30 * 24 * time.Hour
 
+// minInteractivePids is the lowest limit of processes of an interactive job. The threads of the launcher and of runc count for it.
+const minInteractivePids = 32
+
 const ownJobHint = "create a job with the settings that the command needs: ctl service create --mode replicated-job"
 
 // A oneOff is a one-off job before its admission.
@@ -61,6 +64,9 @@ func newOneOff(snap *store.Snapshot, msg *controlv1.RunServiceRequest) (*oneOff,
 	}
 	o.spec, o.template = oneOffSpec(source.GetSpec().GetName(), msg.GetRequestId()), withoutServing(o.original)
 	applyRunRequest(o.template.GetContainer(), msg)
+	if l := o.template.GetLimits(); msg.GetInteractive() && l.GetPids() > 0 {
+		l.Pids = max(l.GetPids(), minInteractivePids)
+	}
 	o.auth = cmp.Or(msg.GetRegistryAuth(), authFor(source, o.template.GetContainer().GetImage()))
 	if err := placeholder.BindService(o.template, source); err != nil {
 		return nil, refuseRun(source.GetSpec().GetName(), err.Error(), "give .Service a placeholder of its own, as in {{.Service.Name}}-{{.Node.ID}}")

@@ -1,8 +1,10 @@
 package teams_test
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -10,10 +12,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -189,4 +193,73 @@ func TestARestoredOneOffTaskStartsNoContainer(t *testing.T) {
 			w.Errorf("got %v, want one task that only continues", tasks)
 		}
 	})
+}
+
+func TestTheLimitOfProcessesHasRoomForTheLauncher(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.raiseToFifthLevel()
+		w.must(w.secret(w.Server, "pw", 1))
+		w.must(w.service(w.Server, "web", `template {secrets {name: "pw"} limits {pids: 2}}`))
+		w.wantNoOneOff(w.Server, `ref: "web" env: 'A={{secret "pw"}}'`, "at least 6 with a secret in a variable")
+		for request, want := range map[string]int64{`ref: "web"`: 2, `ref: "web" interactive: true`: 32} {
+			if got := w.View(w.oneOff(w.Server, request).GetSpec().GetName()).GetTemplate().GetLimits().GetPids(); got != want {
+				w.Errorf("%s: got the limit %d, want %d", request, got, want)
+			}
+		}
+	})
+}
+
+func TestNoAddressOfItsSourceLeadsToAOneOffJob(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.raiseToFifthLevel()
+		w.must(w.service(w.Server, "web", `spec {ports {target: 80}} networks {ref: "front" aliases: "www"}
+			template {host_ports {target: 81 published: 81} container {hostname: "www"}}`))
+		random, networks, seen := rand.New(rand.NewPCG(1, 6)), netstate.New(w.Store), 0
+		for step := range 30 {
+			switch random.IntN(4) {
+			case 0:
+				w.must(nil, w.Update("web", toImage(fmt.Sprint("web:", step))))
+			case 1:
+				w.Pass(13 * time.Hour)
+				w.must(nil, control.RemoveOneOffJobs(w.Ctx(), w.DB))
+			default:
+				w.oneOff(w.Server, `ref: "web"`)
+			}
+			w.run()
+			for n := range w.Snapshot().Nodes() {
+				seen += w.checkOneOffAddresses(networks.Open(swarmtest.ID(n.GetId()), featurelevel.Fifth, nil))
+			}
+		}
+		if seen == 0 {
+			w.Error("no node has got the task of a job")
+		}
+	})
+}
+
+// checkOneOffAddresses checks the names and addresses that a node gets for one-off jobs, and returns the number of their tasks.
+func (w *world) checkOneOffAddresses(s *netstate.Session) (tasks int) {
+	defer s.Close()
+	snap := s.Refresh(nil, true)
+	state, _ := s.Next(snap, true)
+	if state != nil { // its objects are encoded already
+		data, err := proto.Marshal(state)
+		w.must(nil, errors.Join(err, proto.Unmarshal(data, state)))
+	}
+	for _, svc := range state.GetServices() {
+		serves := svc.GetName() == "web" || len(svc.GetPorts())+len(svc.GetVirtualAddresses()) > 0 ||
+			slices.ContainsFunc(svc.GetMemberships(), func(m *modelv1.NetworkMembership) bool { return len(m.GetAliases()) > 0 })
+		if serves && snap.Service(swarmtest.ID(svc.GetId())).GetOneOff() != nil {
+			w.Errorf("a node gets the job %v", svc)
+		}
+	}
+	for _, t := range state.GetTasks() {
+		job := snap.Task(swarmtest.ID(t.GetTask())).Service
+		if snap.Service(job).GetOneOff() == nil {
+			continue
+		}
+		if tasks++; swarmtest.ID(t.GetService()) != job || t.GetHostname() != "" || len(t.GetHostPorts()) > 0 {
+			w.Errorf("a node gets the task %v", t)
+		}
+	}
+	return tasks
 }
