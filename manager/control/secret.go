@@ -52,7 +52,7 @@ func (s *Server) GetSecretRotation(ctx context.Context, msg *controlv1.GetSecret
 		return nil, err
 	}
 	if onlySupplies(ctx) {
-		return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: rotationForSupplier(f.GetRotation()), OnlySupplies: true}, nil
+		return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: rotationForSupplier(f.GetRotation())}, nil
 	}
 	return &controlv1.GetSecretRotationResponse{Id: f.GetId(), Rotation: f.GetRotation()}, nil
 }

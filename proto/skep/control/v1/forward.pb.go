@@ -86,9 +86,9 @@ func (x *ForwardRequest) GetClosed() bool {
 
 type ForwardStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in ExecStart.
+	// As in ExecStart. Of a service with several tasks, the manager chooses the lowest slot that serves.
 	Ref string `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
-	// TCP port on the loopback address of the container.
+	// TCP port on the loopback address of the container. 0: the manager only checks the caller, the task and its node, and sends one empty answer.
 	Port          uint32 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -204,9 +204,7 @@ type GetSecretRotationResponse struct {
 	// Id of the version that has the name.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Its rotation, in progress or failed. For a supplier, it names no service and no user. Absent: there is none.
-	Rotation *v1.FileRotation `protobuf:"bytes,2,opt,name=rotation,proto3" json:"rotation,omitempty"`
-	// The caller may read nothing else about the secret and its services.
-	OnlySupplies  bool `protobuf:"varint,3,opt,name=only_supplies,json=onlySupplies,proto3" json:"only_supplies,omitempty"`
+	Rotation      *v1.FileRotation `protobuf:"bytes,2,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -253,13 +251,6 @@ func (x *GetSecretRotationResponse) GetRotation() *v1.FileRotation {
 		return x.Rotation
 	}
 	return nil
-}
-
-func (x *GetSecretRotationResponse) GetOnlySupplies() bool {
-	if x != nil {
-		return x.OnlySupplies
-	}
-	return false
 }
 
 type RotateConfigRequest struct {
@@ -466,11 +457,10 @@ const file_skep_control_v1_rotation_proto_rawDesc = "" +
 	"\x05users\x18\x02 \x03(\v2\x19.skep.control.v1.FileUserR\x05users\x12\x1c\n" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\",\n" +
 	"\x18GetSecretRotationRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\"\x89\x01\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\"d\n" +
 	"\x19GetSecretRotationResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x127\n" +
-	"\brotation\x18\x02 \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\x12#\n" +
-	"\ronly_supplies\x18\x03 \x01(\bR\fonlySupplies\"Z\n" +
+	"\brotation\x18\x02 \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\"Z\n" +
 	"\x13RotateConfigRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
