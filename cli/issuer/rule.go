@@ -36,6 +36,7 @@ func allow(s *iostreams.Streams) *cli.Command {
 				return explainOldManager(err)
 			}
 			s.Warnings(resp.GetWarnings())
+			user.WarnOfMissingSecrets(ctx, c, api)
 			for _, other := range resp.GetSameClaims() {
 				s.Warn("another rule has the same claims, and its role still applies; to remove it: ctl issuer disallow " + c.Args().First() + " " + formatter.ID(other))
 			}

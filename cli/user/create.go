@@ -3,6 +3,7 @@ package user
 import (
 	"context"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -45,7 +46,18 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			WarnOfMissingSecrets(ctx, c, api)
 			return out.write(resp.GetIssued(), key)
 		}),
+	}
+}
+
+// WarnOfMissingSecrets warns of each --secret that is not the name of a secret. It ignores other errors, because the role is given already.
+func WarnOfMissingSecrets(ctx context.Context, c *cli.Context, api *conn.Conn) {
+	for _, name := range c.StringSlice("secret") {
+		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetSecret, &controlv1.GetSecretRequest{Ref: name})
+		if errdefs.IsNotFound(err) || err == nil && resp.GetSecret().GetSpec().GetName() != name {
+			api.Streams().Warn("no secret has the name " + name + ", and a supplier cannot create it; check the name, or run: ctl secret create " + name + " FILE")
+		}
 	}
 }
