@@ -89,7 +89,7 @@ func describeLoss(l reconcile.Loss) string {
 	case left == 0, l.Waiting > 0 && !l.OnlyPerNodeLimit:
 		return strings.TrimSuffix(fmt.Sprintf("%d of %d tasks run: %s", left, l.Running, l.Reason), ": ")
 	case l.LeftVolume != "":
-		return "a task continues without the data of volume " + l.LeftVolume
+		return "a task continues without the data of volume " + l.LeftVolume + "; to let it wait instead, mount the volume with volume-opt=pin=true"
 	}
 	return ""
 }
@@ -127,12 +127,14 @@ func isServing(t *store.Task) bool {
 	return t.Run == 0 && t.HoldsReplica() && t.Observed == taskstate.Running
 }
 
-// fullestNodes returns the ready nodes that run tasks, those with the most first, and the number of tasks that run.
+// fullestNodes returns the ready nodes that run tasks, those with the most first, and the number of tasks that run or wait.
 func fullestNodes(snap *store.Snapshot) (nodes []*modelv1.Node, all int) {
 	tasks := make(map[id.ID]int)
 	for t := range snap.Tasks() {
 		if isServing(t) {
 			tasks[t.Node]++
+		}
+		if t.HoldsReplica() {
 			all++
 		}
 	}

@@ -54,7 +54,7 @@ func checks(replaced floating.Replaced) []check {
 		{"overdue-volume-backups", high, "the loss of one disk loses all changes of these volumes since their last backup", overdueVolumeBackups},
 		{"volume-backups", high, "the loss of one disk loses the data of these volumes", volumeBackups},
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
-		{"node-loss", medium, "these services lose tasks until a node returns", nodeLoss},
+		{"node-loss", medium, "these services lose tasks or data with one node", nodeLoss},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 		{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
