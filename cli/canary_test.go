@@ -1,12 +1,14 @@
 package cli_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/featurelevel"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestAnUpdateWithCanariesReturnsBeforeItsPromotion(t *testing.T) {
@@ -19,9 +21,35 @@ func TestAnUpdateWithCanariesReturnsBeforeItsPromotion(t *testing.T) {
 	check(t, run("update --canary 0 --force"), iostreams.ExitUsage, "", "at least 1")
 	check(t, run("update --canary 5 --force"), 0, "ping\n", "The canaries wait for: ctl service promote ping")
 	check(t, run("promote --to 6"), 0, "ping\n", "The canaries wait for")
+	check(t, run("ps"), 0, "ping.1", "its canaries wait for: ctl service promote ping")
 	wantInOrder(t, run("inspect").Out, `"Canaries": 6`, `"WaitsSince"`)
 	wantInOrder(t, run("inspect --pretty").Out, "Canaries:", "6", "Passed:")
 	check(t, run("promote"), 0, "ping\n", "converged")
+}
+
+func TestARepeatedPromotionJoinsOnlyItsOwnUpdate(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		flags    string
+		canaries uint64
+		passed   int64
+		state    modelv1.UpdateState
+		code     int
+	}{
+		"to all":         {"", 0, 1, modelv1.UpdateState_UPDATE_STATE_UPDATING, 0},
+		"to some":        {"--to 2", 2, 0, modelv1.UpdateState_UPDATE_STATE_UPDATING, 0},
+		"another update": {"", 0, 0, modelv1.UpdateState_UPDATE_STATE_UPDATING, 1},
+		"a rollback":     {"", 0, 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 1},
+	} {
+		s := clitest.ThreeManagers().AddNetworks().AddPing()
+		s.Cluster.FeatureLevel.Level = featurelevel.Fifth
+		svc := s.Services[0].GetService()
+		svc.Target, svc.Canaries, svc.Update = svc.GetCurrent()+1, c.canaries, &modelv1.UpdateStatus{State: c.state, WaitsSince: c.passed}
+		r := clitest.Run(t, s, strings.Fields("service promote --detach "+c.flags+" ping")...)
+		if r.Code != c.code || r.Code == 0 && slices.Contains(s.Calls, "PromoteService") {
+			t.Errorf("%s: got %+v after %q, want the exit code %d and no second promotion", name, r, s.Calls, c.code)
+		}
+	}
 }
 
 const canaryFile = `x-quick: &quick {update_config: {monitor: 1ms}}

@@ -1,6 +1,8 @@
 package progress
 
 import (
+	"fmt"
+
 	"github.com/skep-project/skep/internal/rollout"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -16,6 +18,14 @@ func (v *View) canaries() uint64 {
 // spared reports whether the goal does not wait for the slot of t, because it is no canary.
 func (v *View) spared(_ string, t currentTask) bool {
 	return v.canaries() > 0 && !v.hasTargetRevision(t.GetTask())
+}
+
+// overtaken returns an error if the service has converged on a revision that the goal excludes.
+func (v *View) overtaken(r Report) error {
+	if want, got := v.goal.Revision, v.service.GetService().GetTarget(); r.Converged && want != 0 && got != want {
+		return fmt.Errorf("another update or a rollback has replaced revision %d with %d", want, got)
+	}
+	return nil
 }
 
 // promotionText returns the next step for a service whose canaries have passed their monitoring, or "".

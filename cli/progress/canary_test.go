@@ -1,6 +1,8 @@
 package progress_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/progress"
@@ -22,5 +24,35 @@ func TestAnUpdateWaitsOnlyForItsCanariesAndAScaleForAllSlots(t *testing.T) {
 	}
 	if r := reportOf(progress.Goal{}, v, tasks...); r.Done != 2 || r.Total != 3 || r.Converged {
 		t.Errorf("got %+v for a scale, want 2 of 3 tasks", r)
+	}
+}
+
+func TestAGroupCallsCanariesByTheirName(t *testing.T) {
+	t.Parallel()
+	v := service(3, 1, 2, modelv1.UpdateState_UPDATE_STATE_UPDATING)
+	v.Service.Canaries = 1
+	var got string
+	g := progress.Group{
+		Read: func(context.Context) (map[string]*controlv1.WatchServiceResponse, error) {
+			return map[string]*controlv1.WatchServiceResponse{"1": {Service: v, Complete: true}}, nil
+		},
+		Pause:      func(context.Context) error { return context.Canceled },
+		OnProgress: func(text string) { got = text },
+	}
+	_, err := g.Wait(t.Context(), []progress.Member{{ID: "1", Name: "web", Goal: progress.Goal{Update: true}}})
+	if want := "0 of 1 canaries run"; !strings.Contains(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestAPromotionSucceedsOnlyWithItsRevision(t *testing.T) {
+	t.Parallel()
+	for _, state := range []modelv1.UpdateState{modelv1.UpdateState_UPDATE_STATE_COMPLETED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED} {
+		for revision, fails := range map[uint64]bool{2: true, 3: false} {
+			goal := progress.Goal{Update: true, Rollback: true, Revision: revision}
+			if r := reportOf(goal, service(1, 3, 3, state), task(1, 3, taskstate.Running, taskstate.Running, "")); (r.Fault != nil) != fails {
+				t.Errorf("%v, promotion of revision %d: got the fault %v, want one: %v", state, revision, r.Fault, fails)
+			}
+		}
 	}
 }

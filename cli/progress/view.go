@@ -38,6 +38,8 @@ type Goal struct {
 	NoRun bool
 	// Version is the service version from which messages count.
 	Version uint64
+	// Revision is the only target that counts as a success, or 0 for any.
+	Revision uint64
 }
 
 // A View collects the state of a service from the messages of a watch.
@@ -103,6 +105,8 @@ type Report struct {
 	tasks string
 	// promotion is the result of promotionText.
 	promotion string
+	// onlyCanaries reports that the counts leave out the other slots.
+	onlyCanaries bool
 	// job is nil for a service that is no job.
 	job *jobProgress
 }
@@ -136,7 +140,7 @@ func (v *View) Report() Report {
 	}
 	state := svc.GetUpdate().GetState()
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
-	r.promotion = promotionText(svc)
+	r.promotion, r.onlyCanaries = promotionText(svc), v.canaries() > 0
 	surplus := v.slots(&r)
 	r.Converged = r.Done >= r.Total && !surplus
 	if rollout.Of(svc).InProgress {
@@ -174,7 +178,7 @@ func (v *View) Report() Report {
 			r.Fault = fmt.Errorf("service update rolled back: %s", phrase.UpdateRolledBack.Trim(message))
 		}
 	}
-	if r.Fault != nil && r.Done < r.Total {
+	if r.Fault = cmp.Or(r.Fault, v.overtaken(r)); r.Fault != nil && r.Done < r.Total {
 		r.Fault = v.withOutage(r.Fault)
 	}
 	return r
@@ -406,6 +410,9 @@ func (r Report) missing(pulls bool) string {
 	text := fmt.Sprintf("%d of %d tasks run", r.Done+r.outdated, r.Total)
 	if r.outdated > 0 {
 		text += fmt.Sprintf(", %d updated", r.Done)
+	}
+	if r.onlyCanaries {
+		text = fmt.Sprintf("%d of %d canaries run", r.Done, r.Total)
 	}
 	if r.job != nil {
 		text = fmt.Sprintf("%d of %d tasks have completed", r.Done, r.Total)

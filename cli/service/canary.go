@@ -56,15 +56,25 @@ func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error 
 	if err != nil {
 		return err
 	}
-	api.Waiting("the swarm to accept the promotion of service %s", ref)
-	resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.PromoteService,
-		&controlv1.PromoteServiceRequest{RequestId: conn.RequestID(), Ref: idOf(v), Revision: v.GetService().GetTarget(), Canaries: to})
+	version, err := beginPromotion(ctx, api, v, to)
 	if err != nil {
 		return err
 	}
 	if err := api.Streams().Println("%s", ref); err != nil || c.Bool("detach") {
 		return err
 	}
-	goal := progress.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: resp.GetVersion()}
+	goal := progress.Goal{Update: true, Rollback: rollout.Of(v.GetService()).Kind == rollout.Rollback, Version: version, Revision: v.GetService().GetTarget()}
 	return converge.Wait(ctx, c, api, idOf(v), ref, goal)
+}
+
+// beginPromotion returns a version of the service that has the promotion, which an interrupted command can have begun.
+func beginPromotion(ctx context.Context, api *conn.Conn, v *controlv1.ServiceView, to uint64) (uint64, error) {
+	svc := v.GetService()
+	if r := rollout.Of(svc); r.InProgress && r.Canaries == to && (to > 0 || r.Promoted) {
+		return svc.GetMeta().GetVersion(), nil
+	}
+	api.Waiting("the swarm to accept the promotion of service %s", svc.GetSpec().GetName())
+	resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.PromoteService,
+		&controlv1.PromoteServiceRequest{RequestId: conn.RequestID(), Ref: idOf(v), Revision: svc.GetTarget(), Canaries: to})
+	return resp.GetVersion(), err
 }

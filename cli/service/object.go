@@ -192,7 +192,10 @@ func newObject(v *controlv1.ServiceView) object {
 	if u := svc.GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
 		o.UpdateStatus = &updateStatus{State: updateState(u.GetState()), StartedAt: formatter.Time(u.GetStartedAt()),
 			CompletedAt: formatter.Time(u.GetCompletedAt()), Message: u.GetMessage(),
-			Canaries: rollout.Of(svc).Canaries, WaitsSince: formatter.Time(u.GetWaitsSince())}
+			Canaries: rollout.Of(svc).Canaries}
+		if rollout.Of(svc).AwaitsPromotion {
+			o.UpdateStatus.WaitsSince = formatter.Time(u.GetWaitsSince())
+		}
 	}
 	return o
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -44,11 +45,20 @@ func ps(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			for _, v := range found {
-				if text := v.GetService().GetRefusal(); text != "" {
-					s.Info("service %s: %s", v.GetService().GetSpec().GetName(), text)
-				}
+				printNotes(s, v)
 			}
 			return missing
 		}),
+	}
+}
+
+// printNotes reports what a service waits for, if its tasks do not show it.
+func printNotes(s *iostreams.Streams, v *controlv1.ServiceView) {
+	name := v.GetService().GetSpec().GetName()
+	if text := v.GetService().GetRefusal(); text != "" {
+		s.Info("service %s: %s", name, text)
+	}
+	if rollout.Of(v.GetService()).AwaitsPromotion {
+		s.Info("service %s: its canaries wait for: ctl service promote %s", name, name)
 	}
 }

@@ -36,6 +36,8 @@ type Rollout struct {
 	Canaries uint64
 	// AwaitsPromotion is true while the canaries have passed their monitoring. The rollout stays in progress.
 	AwaitsPromotion bool
+	// Promoted is true while the rollout gives the revision of its former canaries to all slots.
+	Promoted bool
 	// Policy applies to the rollout and to drains. It is never nil.
 	Policy *modelv1.UpdateConfig
 	// Role is that of a new task in a handover, if the nodes can hold one. INCUMBENT means that the old task stops first.
@@ -64,7 +66,8 @@ func Of(s *modelv1.Service) (r Rollout) {
 	if s.GetTarget() != s.GetCurrent() { // the record keeps the number after a rollback, for a second one
 		r.Canaries = s.GetCanaries()
 	}
-	r.AwaitsPromotion = r.Canaries > 0 && r.InProgress && s.GetUpdate().GetWaitsSince() != 0
+	passed := r.InProgress && s.GetUpdate().GetWaitsSince() != 0
+	r.AwaitsPromotion, r.Promoted = passed && r.Canaries > 0, passed && s.GetCanaries() == 0
 	if r.Policy = s.GetSpec().GetUpdate(); r.Kind == Rollback {
 		r.Policy = s.GetSpec().GetRollback()
 	}

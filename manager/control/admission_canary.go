@@ -88,11 +88,12 @@ func (a *admission) canaryWarnings() (warnings []string) {
 	}
 	atOnce := func(what string, changed bool) {
 		if changed {
-			warnings = append(warnings, fmt.Sprintf("the %s of service %s change at once, not only for its canaries", what, spec.GetName()))
+			warnings = append(warnings, fmt.Sprintf("a change to the %s of service %s applies at once, not only to its canaries", what, spec.GetName()))
 		}
 	}
 	atOnce("labels", !maps.Equal(ownLabels(old), ownLabels(spec)))
 	atOnce("published ports", !slices.EqualFunc(old.GetPorts(), spec.GetPorts(), func(x, y *modelv1.PublishedPort) bool { return proto.Equal(x, y) }))
+	atOnce("endpoint mode", old.GetEndpointMode() != spec.GetEndpointMode())
 	atOnce("aliases", !maps.Equal(aliasSet(a.running), aliasSet(a.templateOf(a.svc.GetTarget()))))
 	if replicas := spec.GetReplicated().GetReplicas(); replicas > 0 && replicas <= n {
 		warnings = append(warnings, fmt.Sprintf("each task of service %s is a canary, so none keeps the current version", spec.GetName()))

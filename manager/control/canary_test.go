@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -160,12 +161,30 @@ func TestAPreviewAndWarningsShowWhatCanariesLimit(t *testing.T) {
 		}
 		w.Network("back")
 		req.Canaries, req.Spec.Labels, req.Spec.Ports = 3, map[string]string{"a": "b"}, []*modelv1.PublishedPort{{Published: 80, Target: 80}}
+		req.Spec.EndpointMode = modelv1.EndpointMode_ENDPOINT_MODE_DNSRR
 		req.NetworksAdd = []*controlv1.NetworkRef{{Ref: "back", Aliases: []string{"www"}}}
 		resp, err := w.UpdateService(w.Ctx(), req)
-		for _, want := range []string{"the labels of", "the published ports of", "the aliases of", "each task of service web is a canary"} {
+		for _, want := range []string{"the labels of", "the published ports of", "the aliases of", "the endpoint mode of", "each task of service web is a canary"} {
 			if !strings.Contains(strings.Join(resp.GetWarnings(), "; "), want) {
 				w.Errorf("got the warnings %q and the error %v, want %q", resp.GetWarnings(), err, want)
 			}
 		}
+	})
+}
+
+func TestOnlyTheUpdateOfTheCanariesCountsAsPromoted(t *testing.T) {
+	inCanaryWorld(t, func(w *world) {
+		wantPromoted := func(err error, want bool) {
+			w.Helper()
+			w.Settle(nil)
+			if got := rollout.Of(w.View("web").GetService()); err != nil || got.Promoted != want {
+				w.Fatalf("got %+v and the error %v, want Promoted %v", got, err, want)
+			}
+		}
+		w.wantRevisions(w.Update("web", canaryOf("web:2", 1)), 2, 1, 1)
+		wantPromoted(nil, false)
+		wantPromoted(w.promoteWeb(2, 0), true)
+		wantPromoted(w.Update("web", asRollback), false)
+		wantPromoted(w.Update("web", canaryOf("web:3", 0)), false)
 	})
 }

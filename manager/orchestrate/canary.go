@@ -10,9 +10,10 @@ import (
 // SetCanaries sets the number of slots that may leave the current revision of s, which the caller must own and which must have
 // an update. 0 promotes the target to all slots.
 func SetCanaries(s *modelv1.Service, n uint64) {
-	if n != s.GetCanaries() {
-		s.Canaries, s.Update.WaitsSince = n, 0
+	if n > s.GetCanaries() { // the new ones have not passed their monitoring
+		s.Update.WaitsSince = 0
 	}
+	s.Canaries = n
 }
 
 // selectCanaries marks the slots that may leave the current revision. The choice follows from the tasks, so a slot that has left

@@ -6791,7 +6791,7 @@ type UpdateStatus struct {
 	Message     string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// Time at which a task of the target revision had first run for the monitoring time. From feature level 4.
 	ProvenAt int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
-	// Time since which the canaries have passed their monitoring and wait for a promotion. 0: they do not. From feature level 5.
+	// Time since which the canaries have passed their monitoring, or 0. It stays while their promotion to all slots runs. From feature level 5.
 	WaitsSince    int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
