@@ -7,6 +7,7 @@ import (
 	"strings"
 	"text/template/parse"
 
+	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,12 +47,16 @@ func bind(text string, values slotPlaceholders, limit int) (string, error) {
 	if _, err := tree.Parse(text, "", "", map[string]*parse.Tree{}); err != nil {
 		return "", errTemplate
 	}
+	var secrets map[string]string
+	if secretenv.Is(text) {
+		secrets = map[string]string{} // for the same urlquery as in the source
+	}
 	var out strings.Builder
 	for _, node := range tree.Root.Nodes {
 		part := node.String()
 		if node.Type() != parse.NodeText && strings.Contains(part, ".Service") {
-			value, err := expand(part, values)
-			if err != nil {
+			value, err := expandWithSecrets(part, values, secrets)
+			if err != nil || secretenv.Is(part) {
 				return "", errors.New("a placeholder with .Service has no value, or also depends on the node, the task or a secret")
 			}
 			if part = value; strings.Contains(value, "{") { // a label must not become a placeholder

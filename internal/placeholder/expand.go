@@ -161,10 +161,11 @@ func expandWithSecrets(text string, values any, secrets map[string]string) (stri
 	functions := limited.functions()
 	if secrets != nil {
 		functions[secretenv.Function] = func(target string) (string, error) { return limited.result(secrets[target], nil) }
+		functions["urlquery"] = limited.text(escapeForURL)
 	}
 	t, err := template.New("value").Option("missingkey=error").Funcs(functions).Parse(text)
 	if err != nil {
-		return "", errTemplate
+		return "", invalidTemplate(text)
 	}
 	if err := new(templateCheck).list(t.Root); err != nil {
 		return "", err
@@ -177,7 +178,7 @@ func expandWithSecrets(text string, values any, secrets map[string]string) (stri
 		if name := unknownPlaceholder(t.Root, values); name != "" {
 			return "", fmt.Errorf("unknown placeholder %s", name)
 		}
-		return "", errTemplate
+		return "", invalidTemplate(text)
 	}
 	return out.String(), nil
 }

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
+	"text/template"
 
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -88,4 +90,19 @@ func absolute(dir, target string) string {
 		return target
 	}
 	return path.Join(dir, target)
+}
+
+// escapeForURL is urlquery in a secret variable. A plus sign is a space only in the query of a URL, not in its password.
+func escapeForURL(args ...any) string {
+	return strings.ReplaceAll(template.URLQueryEscaper(args...), "+", "%20")
+}
+
+var secretPlaceholder = regexp.MustCompile(`\{\{[-\s]*secret\b`)
+
+// invalidTemplate returns an error with an example of what text probably means.
+func invalidTemplate(text string) error {
+	if secretPlaceholder.MatchString(text) {
+		return errors.New(`invalid template; want {{secret "NAME"}} or {{secret "NAME" | urlquery}}, with double quotes`)
+	}
+	return errTemplate
 }

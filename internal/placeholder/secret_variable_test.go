@@ -48,6 +48,8 @@ func TestAnInvalidSecretVariableIsRefusedWithoutData(t *testing.T) {
 		`{{secret "pw"}}`:                     "the name of a variable",
 		`PATH={{secret "pw"}}`:                "the search path",
 		`A={{secret "pw"}}{{.Task.Sot}}`:      "unknown placeholder .Task.Sot",
+		`A={{secret "pw" | trim}}`:            `want {{secret "NAME"}} or`,
+		`A={{secret 'pw'}}`:                   "with double quotes",
 		`A={{config "pw"}}`:                   "invalid template",
 	} {
 		if _, err := Expand(taskWithSecret(text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -91,4 +93,18 @@ func FuzzSecretVariable(f *testing.F) {
 			t.Errorf("got %q, want one variable with the name %q", got, name)
 		}
 	})
+}
+
+func TestOnlyASecretVariableEncodesASpaceForEachPartOfAURL(t *testing.T) {
+	t.Parallel()
+	task := taskWithSecret(`A={{secret "pw" | urlquery}}`, `B={{"a b+" | urlquery}}`)
+	if got, err := SecretVariables(task, []string{"a b+"}); string(got) != "A=a%20b%2B\x00" || err != nil {
+		t.Errorf("got %q, %v; want %%20 for the space", got, err)
+	}
+	if got := VisibleTaskTemplate(task).GetContainer().GetEnv()[1]; got != "B=a+b%2B" {
+		t.Errorf("got %q, want + for the space", got)
+	}
+	if got, err := bind(`A={{urlquery .Service.Name " "}}{{secret "pw"}}`, slotPlaceholders{}, 100); got != `A=%20{{secret "pw"}}` {
+		t.Errorf("got %q, %v; want %%20 in a one-off job too", got, err)
+	}
 }
