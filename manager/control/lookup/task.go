@@ -38,6 +38,8 @@ func RunningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 		last := slices.MaxFunc(found, func(a, b *store.Task) int { return cmp.Compare(a.CreatedIndex, b.CreatedIndex) })
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s is not running: its state is %s", display.TaskName(snap, last), taskstate.Name(last.Observed)),
 			`"ctl service ps `+snap.Service(last.Service).GetSpec().GetName()+`" shows the reason`)
+	case snap.ServiceByName(ref) != nil:
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "service %s has no task", ref), `"ctl explain `+ref+`" shows the reason`)
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "task %.100q not found", ref), `"ctl service ps SERVICE" lists the tasks of a service`)
 }
@@ -72,8 +74,13 @@ func HasContainer(t *store.Task) bool {
 
 func isWanted(t *store.Task) bool { return t.Desired <= taskstate.Running }
 
-// TasksNamed returns the tasks to which ref can refer. A name takes precedence over an id.
+// TasksNamed returns the tasks to which ref can refer. A name takes precedence over the beginning of an id.
 func TasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
+	if x, err := id.Parse(ref); err == nil {
+		if t := snap.Task(x); t != nil {
+			return []*store.Task{t}
+		}
+	}
 	name, place, _ := strings.Cut(ref, ".")
 	if svc := snap.ServiceByName(name); svc != nil {
 		dot := max(0, strings.LastIndexByte(place, '.')) // the name of a node can contain dots, too
@@ -83,14 +90,7 @@ func TasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
 				found = append(found, t)
 			}
 		}
-	}
-	if len(found) > 0 {
 		return found
-	}
-	if x, err := id.Parse(ref); err == nil {
-		if t := snap.Task(x); t != nil {
-			return []*store.Task{t}
-		}
 	}
 	for t := range snap.Tasks() {
 		if strings.HasPrefix(t.ID.String(), ref) {

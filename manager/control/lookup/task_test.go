@@ -44,3 +44,15 @@ func TestRunningTask(t *testing.T) {
 	_, err = RunningTask(w.Snapshot(), "web.9\x1b[2J")
 	w.WantRefusal(err, errdefs.IsNotFound, `task "web.9\x1b[2J" not found`, "ctl service ps")
 }
+
+func TestTheNameOfAServiceWithoutTasksIsNoBeginningOfAnID(t *testing.T) {
+	t.Parallel()
+	w, empty := swarmtest.New(t), swarmtest.Web()
+	w.Init(3, nil, false)
+	w.Task(21, w.PutService(swarmtest.Web()), 1, 2, taskstate.Running)
+	name := swarmtest.Num(21).String()[:2]
+	empty.Spec.Name = name
+	w.PutService(empty)
+	_, err := ServingTask(w.Snapshot(), name)
+	w.WantRefusal(err, errdefs.IsNotFound, "service "+name+" has no task", "ctl explain "+name)
+}
