@@ -23,7 +23,11 @@ func withoutShell(s *fixture.Stage) {
 	s.Must("m2", quick+`--name shared --network host --health-tcp 8099 bare:1 /httpd -f -p 127.0.0.1:8099`)
 	s.Must("m2", quick+`-d --name missing --network isolated --health-http 8080/none --health-interval 200ms bare:1 /httpd -f -p 8080`)
 	s.Until("m2", `ctl service ps --no-trunc missing`, "unhealthy: status 404 from HTTP 8080/none")
-	s.Must("m2", `ctl service rm missing`)
+	s.Must("m2", quick+`-d --name deaf --network isolated --health-tcp 8081 --health-start-period 1h bare:1 /httpd -f -p 8080`)
+	s.Until("m2", `ctl explain deaf`, "ctl port-forward ")
+	s.Must("m2", `$(ctl explain deaf | grep -o 'ctl port-forward .*') >/tmp/deaf 2>&1 & echo $! >/tmp/forwarder`)
+	s.Until("m2", get+`$(grep -oP '^127.0.0.1:\K\d+' /tmp/deaf); cat /tmp/deaf`, "no connection to port 8081: connection refused")
+	s.Must("m2", `kill $(cat /tmp/forwarder) && ctl service rm missing deaf`)
 
 	s.MustExit("m2", `ctl exec app.1 sh`, 127, "ctl cp busybox app.1:/dev/busybox")
 	code, err := guide.Code("../../../docs/how-to/look-into-a-task.md", "## An image without a shell", "-it=-i")

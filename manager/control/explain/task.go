@@ -287,7 +287,12 @@ func (e *explainer) startingStep(t *store.Task) reason {
 	if own := containerspec.DescribeCheck(tpl.GetHealth()); own != "" {
 		check = phrase.HealthCommand.With(own)
 	}
-	return reason{rank: rankWaiting, text: fmt.Sprintf("it started on %s %s ago, but is not healthy yet", node, since), command: "ctl service logs --tail 20 " + t.ID.Short(), evidence: []string{check}}
+	r := reason{rank: rankWaiting, text: fmt.Sprintf("it started on %s %s ago, but is not healthy yet", node, since), command: "ctl service logs --tail 20 " + t.ID.Short(), evidence: []string{check}}
+	if probe := tpl.GetHealth().GetProbe(); probe != nil { // the program cannot log a connection to another port
+		r.evidence = append(r.evidence, "to see what the probe gets, forward its port and connect to it, for example with curl")
+		r.command = fmt.Sprintf("ctl port-forward %s 0:%d", t.ID.Short(), probe.GetPort())
+	}
+	return r
 }
 
 func shortServiceName(snap *store.Snapshot, t *store.Task) string {
