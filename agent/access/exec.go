@@ -4,21 +4,15 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strings"
 	"syscall"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-)
-
-// Exit statuses of a program that did not start, as shells and Docker use them.
-const (
-	exitCannotExecute = 126
-	exitNotFound      = 127
 )
 
 // maxOutput limits the output in one message, in bytes.
@@ -118,7 +112,7 @@ func sendFailure(stream Stream, err error) error {
 	if exec.Unavailable(err) {
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
 	}
-	if code := startStatus(err); code != 0 {
+	if code := phrase.StartStatus(err.Error()); code != 0 {
 		return stream.Send(&controlv1.ExecResponse{Exit: &controlv1.ExecExit{Code: code, Error: rpc.OneLine(err.Error(), maxFailureText)}})
 	}
 	return rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
@@ -126,25 +120,3 @@ func sendFailure(stream Stream, err error) error {
 
 // maxFailureText limits the reason why a program did not start, in bytes.
 const maxFailureText = 1 << 10
-
-// startStatus returns the exit status for an error of runc, which has no codes. It returns 0 if the
-// program is not the reason.
-func startStatus(err error) uint32 {
-	text := err.Error()
-	if !strings.Contains(text, "exec") {
-		return 0
-	}
-	for _, reason := range []struct {
-		text   string
-		status uint32
-	}{
-		{"executable file not found", exitNotFound}, {syscall.ENOENT.Error(), exitNotFound},
-		{syscall.EACCES.Error(), exitCannotExecute}, {syscall.ENOEXEC.Error(), exitCannotExecute},
-		{syscall.EISDIR.Error(), exitCannotExecute}, {syscall.ENOTDIR.Error(), exitCannotExecute},
-	} {
-		if strings.Contains(text, reason.text) {
-			return reason.status
-		}
-	}
-	return 0
-}

@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -25,7 +26,7 @@ func runCommand(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "SERVICE [COMMAND] [ARG...]",
 		Description: "The command gets a new container with the image, variables, secrets, networks and mounts of SERVICE, but none of its traffic. It runs at most once. " +
 			"Without -i and -t, it outlives a broken connection, and an interrupt stops it. " +
-			"The exit code is that of the command, or 125 if ctl fails, the container does not start, or the result is unknown.",
+			"The exit code is that of the command, 126 or 127 as with ctl exec, or 125 if ctl fails, the container does not start, or the result is unknown.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "send the standard input to the command, which ends when ctl ends"},
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run the command on a terminal"},
@@ -80,6 +81,8 @@ func runRequest(c *cli.Context, s *iostreams.Streams) (*controlv1.RunServiceRequ
 	}
 	if len(req.Args) > 0 && req.Args[0] == "--" { // as with kubectl
 		req.Args = req.Args[1:]
+	} else if strings.HasPrefix(c.Args().Get(1), "-") { // no error, because an entrypoint can take flags
+		s.Warn(`a flag after the service goes to the container; put flags of ctl before the service, or "--" before those of the command`)
 	}
 	switch {
 	case req.GetRef() == "":
@@ -106,8 +109,12 @@ func runRequest(c *cli.Context, s *iostreams.Streams) (*controlv1.RunServiceRequ
 func prepareRun(ctx context.Context, c *cli.Context, api *conn.Conn, req *controlv1.RunServiceRequest, limit time.Duration) (err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	if err := conn.NeedFeatureLevel(ctx, api, "service run", featurelevel.Fifth); err != nil || req.GetImage() == "" {
+	// The refusal of the job itself names the role that it needs.
+	if err := conn.NeedFeatureLevel(ctx, api, "service run", featurelevel.Fifth); err != nil && !errdefs.IsPermissionDenied(err) {
 		return err
+	}
+	if req.GetImage() == "" {
+		return nil
 	}
 	images := newImageFlags(c, api)
 	if req.RegistryAuth, err = images.credentials(ctx, req.GetImage(), "so the job uses those of the service"); err != nil || c.Bool("no-resolve-image") {

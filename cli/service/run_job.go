@@ -103,7 +103,7 @@ func (j *oneOffJob) attach(ctx context.Context, start *controlv1.ExecStart) erro
 		return err
 	}
 	if j.ended() {
-		return fmt.Errorf("job %s did not start: %s", j.name, j.reason())
+		return j.notStarted()
 	}
 	start.Ref = formatter.ID(j.task.GetId())
 	exit := exec.Attach(ctx, j.api, start, j.limit)
@@ -124,6 +124,15 @@ func (j *oneOffJob) attach(ctx context.Context, start *controlv1.ExecStart) erro
 	return exit
 }
 
+// notStarted returns why the container did not start, with the exit code of "ctl exec" if its program is the reason.
+func (j *oneOffJob) notStarted() error {
+	err := fmt.Errorf("job %s did not start: %s", j.name, j.reason())
+	if code := phrase.StartStatus(j.reason()); code != 0 && phrase.NamesProgram(j.reason()) {
+		return &iostreams.Error{Code: int(code), Err: err}
+	}
+	return err
+}
+
 func (j *oneOffJob) unknown(why string) error {
 	return fmt.Errorf("job %s: the result of the command is unknown: %s", j.name, why)
 }
@@ -133,8 +142,10 @@ func (j *oneOffJob) follow(ctx context.Context) error {
 	err := j.printUntilEnd(ctx)
 	switch {
 	case ctx.Err() != nil:
-		j.remove(ctx)
-		return ctx.Err()
+		if !j.remove(ctx) {
+			return ctx.Err()
+		}
+		return fmt.Errorf("interrupted: job %s was removed, which stops its command", j.name)
 	case errors.Is(err, errJobRemoved):
 		return err
 	case err != nil:
@@ -217,7 +228,7 @@ func (j *oneOffJob) result() error {
 	code, text := j.task.GetStatus().GetExitCode(), j.task.GetStatus().GetError()
 	switch {
 	case j.unstarted():
-		return fmt.Errorf("job %s did not start: %s", j.name, j.reason())
+		return j.notStarted()
 	case !j.hasResult():
 		return iostreams.WithHint(j.unknown(j.reason()), "check what it has done before you repeat it; its output stays for an hour: ctl service logs "+j.name)
 	case text != "" && text != phrase.NonZeroExit(code): // such as a lack of memory
@@ -236,10 +247,12 @@ func (j *oneOffJob) reason() string {
 	return j.run.GetMessage()
 }
 
-// remove removes the job, also after an interrupt. A failure does not hide the result of the command.
-func (j *oneOffJob) remove(ctx context.Context) {
+// remove removes the job, also after an interrupt, and reports whether it is gone. A failure does not hide the result of the command.
+func (j *oneOffJob) remove(ctx context.Context) bool {
 	_, err := conn.ChangeInTime(context.WithoutCancel(ctx), j.api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: j.id})
 	if err != nil && !errdefs.IsNotFound(err) {
 		j.warn(fmt.Sprintf("job %s was not removed: %v; remove it with: ctl service rm %s", j.name, err, j.name))
+		return false
 	}
+	return true
 }

@@ -20,13 +20,15 @@ func TestOnlyACommandThatEndedByItselfGivesItsExitCode(t *testing.T) {
 	t.Parallel()
 	const unknown = "125 job j: the result of the command is unknown: why"
 	for task, want := range map[string]string{
-		`node: "n" status {state: TASK_STATE_FAILED exit_code: 7}`:                   "7 ",
-		`node: "n" status {state: TASK_STATE_RUNNING}`:                               unknown,
-		`node: "n" status {state: TASK_STATE_ASSIGNED}`:                              unknown,
-		`node: "n" status {state: TASK_STATE_SHUTDOWN exit_code: 0}`:                 unknown,
-		`node: "n" status {state: TASK_STATE_FAILED exit_code: 0}`:                   unknown,
-		`node: "n" status {state: TASK_STATE_FAILED exit_code: 143} host_lost: true`: unknown,
-		`node: "n" status {state: TASK_STATE_REJECTED error: "no image"}`:            "125 job j did not start: no image",
+		`node: "n" status {state: TASK_STATE_FAILED exit_code: 7}`:                                  "7 ",
+		`node: "n" status {state: TASK_STATE_RUNNING}`:                                              unknown,
+		`node: "n" status {state: TASK_STATE_ASSIGNED}`:                                             unknown,
+		`node: "n" status {state: TASK_STATE_SHUTDOWN exit_code: 0}`:                                unknown,
+		`node: "n" status {state: TASK_STATE_FAILED exit_code: 0}`:                                  unknown,
+		`node: "n" status {state: TASK_STATE_FAILED exit_code: 143} host_lost: true`:                unknown,
+		`node: "n" status {state: TASK_STATE_REJECTED error: "no image"}`:                           "125 job j did not start: no image",
+		`node: "n" status {state: TASK_STATE_REJECTED error: "exec: x: executable file not found"}`: "127 job j did not start",
+		`node: "n" status {state: TASK_STATE_REJECTED error: "mount /exec: permission denied"}`:     "125 job j did not start",
 		``: "125 job j did not start: why",
 	} {
 		j := &oneOffJob{name: "j", task: &modelv1.Task{}, run: &modelv1.JobRun{State: modelv1.JobRunState_JOB_RUN_STATE_FAILED, Message: "why"}}

@@ -33,6 +33,7 @@ func TestUsersLookIntoRunningTasks(t *testing.T) {
 	t.Run("permissions", func(*testing.T) { permissions(s) })
 	t.Run("an image without a shell", func(t *testing.T) { withoutShell(s.In(t)) })
 	t.Run("forwards", func(t *testing.T) { forwards(s.In(t)) })
+	t.Run("one-off commands during a restart", func(t *testing.T) { oneOffDuringRestart(s.In(t)) })
 	t.Run("nothing is left", func(*testing.T) { nothingLeft(s) })
 }
 
