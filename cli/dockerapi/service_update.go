@@ -47,7 +47,7 @@ func keepProbe(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck) {
 	case merged == nil || stored.GetProbe() == nil:
 	case merged.GetHealth() == nil:
 		merged.Health = proto.CloneOf(stored)
-	case len(merged.GetHealth().GetTest()) > 0:
+	case !slices.Equal(merged.GetHealth().GetTest(), stored.GetTest()):
 		merged.Health.Probe = nil
 	}
 }
