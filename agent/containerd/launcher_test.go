@@ -45,7 +45,7 @@ const secretVariable = `DB=app:{{secret "pw"}}`
 func (th *testHost) specWithPassword(tmpl *modelv1.TaskTemplate, password, variable string) exec.Spec {
 	secret := id.New()
 	tmpl.Secrets = []*modelv1.FileReference{{File: secret.Bytes(), Name: "pw", Target: "/run/secrets/pw", Mode: new(uint32(0o400))}}
-	tmpl.Container.Env = append(tmpl.Container.Env, variable)
+	tmpl.Container.Env, tmpl.Container.Mounts = append(tmpl.Container.Env, variable), hostLibraries()
 	spec := th.spec(tmpl)
 	spec.ReadFile = fileReader(map[id.ID]string{secret: password})
 	return spec
