@@ -37,7 +37,8 @@ func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.
 		const week, weeks = 7 * 24 * time.Hour, 3 * 52
 		m, backups := c.managers(1, nil)[0], t.TempDir()
 		ws := c.workers(2, m)
-		m.restartWithBackupCommand(`cd "` + backups + `" && /bin/cat >part && /bin/mv part "$SKEP_BACKUP_NAME"`) // a shutdown can interrupt it
+		// A shutdown can interrupt the command.
+		m.restartWithBackupCommand(`cd "` + backups + `" && /bin/cat >part && /bin/mv part "$SKEP_BACKUP_NAME"`)
 		p := m.addPlatform(asViewer) // before the first backup
 		m.updateSettings(&modelv1.ClusterSpec{
 			RootRotation: int64(month), ManagerCertExpiry: int64(month), // it cannot renew while it is off
