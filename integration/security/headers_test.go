@@ -40,20 +40,20 @@ var headerValues = map[string]string{
 //	leader  the same, but only for methods that the leader answers
 //	-       the manager refuses the call
 const accessTable = `
-caller                       ping  enroll  renew  worker  member  manager  own     discover  view    operate  exec  supply  rotate  admin   local
-no certificate               yes   yes     -      -       -       -        -       -         -       -        -     -       -       -       -
-a node awaiting approval     yes   yes     -      -       -       -        -       -         -       -        -     -       -       -       -
-an expired worker            yes   yes     yes    -       -       -        -       -         -       -        -     -       -       -       -
-a worker                     yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -       -
-a demoted manager            yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -       -
-a manager                    yes   yes     yes    yes     yes     yes      -       -         -       -        -     -       -       -       -
-a manager, forwarding        -     leader  -      -       -       -        leader  leader    leader  leader   -     leader  leader  leader  -
-a discovery client           yes   yes     -      -       -       -        yes     yes       -       -        -     -       -       -       -
-a viewer                     yes   yes     -      -       -       -        yes     yes       yes     -        -     -       -       -       -
-an operator                  yes   yes     -      -       -       -        yes     yes       yes     yes      yes   yes     -       -       -
-a rotator                    yes   yes     -      -       -       -        yes     -         -       -        -     -       yes     -       -
-a supplier                   yes   yes     -      -       -       -        yes     -         -       -        -     yes     -       -       -
-an admin                     yes   yes     -      -       -       -        yes     yes       yes     yes      yes   yes     yes     yes     -
+caller                       ping  enroll  renew  worker  member  manager  own     discover  view    operate  exec    supply  rotate  admin   local
+no certificate               yes   yes     -      -       -       -        -       -         -       -        -       -       -       -       -
+a node awaiting approval     yes   yes     -      -       -       -        -       -         -       -        -       -       -       -       -
+an expired worker            yes   yes     yes    -       -       -        -       -         -       -        -       -       -       -       -
+a worker                     yes   yes     yes    yes     -       -        -       -         -       -        -       -       -       -       -
+a demoted manager            yes   yes     yes    yes     -       -        -       -         -       -        -       -       -       -       -
+a manager                    yes   yes     yes    yes     yes     yes      -       -         -       -        -       -       -       -       -
+a manager, forwarding        -     leader  -      -       -       -        leader  leader    leader  leader   leader  leader  leader  leader  -
+a discovery client           yes   yes     -      -       -       -        yes     yes       -       -        -       -       -       -       -
+a viewer                     yes   yes     -      -       -       -        yes     yes       yes     -        -       -       -       -       -
+an operator                  yes   yes     -      -       -       -        yes     yes       yes     yes      yes     yes     -       -       -
+a rotator                    yes   yes     -      -       -       -        yes     -         -       -        -       -       yes     -       -
+a supplier                   yes   yes     -      -       -       -        yes     -         -       -        -       yes     -       -       -
+an admin                     yes   yes     -      -       -       -        yes     yes       yes     yes      yes     yes     yes     yes     -
 `
 
 // needColumns maps the policies for users to columns of accessTable.
