@@ -93,7 +93,7 @@ func writeFile(dir, name string, text []byte) error {
 // endedMode is the mode of a pipe whose container has ended. A further file could keep the writer from removing the directory.
 const endedMode = 0o400
 
-// End tells the writer that the container of a task has ended, so that it also completes a log without output. It can be repeated.
+// End marks the pipes of an ended container, so that the writer also completes an empty log. It is idempotent.
 func (p *Pipes) End(task id.ID) (err error) {
 	for _, name := range streams {
 		pipe, failed := os.OpenFile(filepath.Join(p.dir(task), name), os.O_RDWR|unix.O_NOFOLLOW, 0)

@@ -1,6 +1,6 @@
 // Package portforward implements "ctl port-forward", which connects ports of this machine with those of a task on any node.
 //
-// It owns the listeners. Each connection is one stream, for which a manager chooses the task and checks the user anew.
+// It owns the listeners. Each connection is one stream, for which a manager chooses the task and authorizes the user again.
 //
 // Invariants: it listens only on loopback, and the end of a connection never ends a listener.
 package portforward

@@ -96,7 +96,7 @@ func Service(r Request) *Page {
 	return r.page("service", "/", svc.Name, h, body)
 }
 
-// needsOperator reports whether a service has a fault. A canary that only waits is none.
+// needsOperator reports whether a service has a fault. A canary that waits for its promotion is not a fault.
 func needsOperator(s *state.Service) bool {
 	return s.Trouble != state.NoTrouble || len(s.In(state.Lost)) > 0
 }
