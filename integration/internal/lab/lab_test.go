@@ -106,11 +106,18 @@ func want(t *testing.T, h *lab.Host, line, text string) {
 
 const onePing = "busybox ping -c 1 -W 1 "
 
+// wantAnswer sends pings until one is answered. After an outage, the kernel's next ARP request is up to a second away, and
+// the kernel drops the waiting packets when its third request has failed.
+func wantAnswer(t *testing.T, from *lab.Host, to string) {
+	t.Helper()
+	want(t, from, "for try in 1 2 3 4 5; do "+onePing+to+" && break; done", "1 packets received")
+}
+
 func TestHostsAreSeparateMachines(t *testing.T) {
 	_, h := open(t, "dev01", "dev02")
 	want(t, h[0], "hostname; cat /etc/hostname", "dev01\ndev01")
-	want(t, h[0], onePing+"dev02", "1 packets received")
-	want(t, h[1], onePing+"dev01", "1 packets received")
+	wantAnswer(t, h[0], "dev02")
+	wantAnswer(t, h[1], "dev01")
 	own := fmt.Sprintf("of-dev01-%d", os.Getpid()) // no other process on the machine creates a file of that name
 	files := []string{"/tmp/" + own, "/run/" + own, "/etc/" + own}
 	want(t, h[0], "touch "+strings.Join(files, " ")+" && busybox ps | grep -c 'lab-init$'", "1")
@@ -194,7 +201,7 @@ func TestKilledHostKeepsOnlyItsDisk(t *testing.T) {
 		t.Errorf("boot id %q after %q; want a new one of 36 characters", again, boot)
 	}
 	want(t, h[0], "test -e /var/lib/skep/kept && test ! -e /tmp/gone && echo ok", "ok")
-	want(t, h[1], "busybox ping -c 1 -W 5 dev01", "1 packets received") // dev02 sends at most one ARP request for dev01 each second
+	wantAnswer(t, h[1], "dev01")
 }
 
 func TestPartitionLossAndHeal(t *testing.T) {
@@ -209,12 +216,12 @@ func TestPartitionLossAndHeal(t *testing.T) {
 	if out, code := run(t, h[0], onePing+"dev02"); code == 0 {
 		t.Errorf("ping through the partition succeeded: %s", out)
 	}
-	want(t, h[0], onePing+"dev03", "1 packets received")
-	want(t, h[0], onePing+l.Gateway().String(), "1 packets received")
+	wantAnswer(t, h[0], "dev03")
+	wantAnswer(t, h[0], l.Gateway().String())
 	if err := l.Heal(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	want(t, h[0], onePing+"dev02", "1 packets received")
+	wantAnswer(t, h[0], "dev02")
 
 	cut(lab.ToB)
 	if out, code := run(t, h[1], "busybox nc -l -p 99 >/tmp/got & sleep 0.2; "+onePing+"dev01; kill %1"); strings.Contains(out, "1 packets received") {
