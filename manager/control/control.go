@@ -32,6 +32,7 @@ import (
 	"github.com/skep-project/skep/internal/oidc"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/events"
 	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/logins"
@@ -127,6 +128,7 @@ type Server struct {
 	controlv1.UnsafeControlServer
 	*nodeServer
 	*volumeServer
+	*clusterVolumeServer
 	*loginServer
 	*explainServer
 
@@ -140,10 +142,11 @@ type Server struct {
 
 // The aliases give the embedded servers different names.
 type (
-	nodeServer    = nodes.Server
-	volumeServer  = volumes.Server
-	loginServer   = logins.Server
-	explainServer = explain.Server
+	nodeServer          = nodes.Server
+	volumeServer        = volumes.Server
+	clusterVolumeServer = clustervolumes.Server
+	loginServer         = logins.Server
+	explainServer       = explain.Server
 )
 
 var _ controlv1.ControlServer = (*Server)(nil)

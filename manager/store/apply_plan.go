@@ -76,7 +76,7 @@ func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
 		}
 		if bad := a.decideTask(old, taskDecision{desired: u.GetDesired(), node: node,
 			attachments: AttachmentsFromProto(u.GetAttachments()), volumes: u.GetVolumes(), reason: u.Reason,
-			takesOver: u.GetTakesOver(), interrupted: u.GetInterrupted()}); bad != nil {
+			takesOver: u.GetTakesOver(), interrupted: u.GetInterrupted(), clusterVolumes: idsFromProto(u.GetClusterVolumes())}); bad != nil {
 			return bad
 		}
 	}
@@ -92,6 +92,7 @@ func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
 		ID: asID(m.GetTask()), Service: asID(a.moves.GetService()), Node: node,
 		Revision: m.GetRevision(), Slot: m.GetSlot(), Run: m.GetRun(), Desired: taskstate.Running, Reason: m.GetReason(),
 		Attachments: AttachmentsFromProto(m.GetAttachments()), Role: m.GetRole(), Memory: m.GetMemory(), Interrupted: m.GetInterrupted(),
+		ClusterVolumes: idsFromProto(m.GetClusterVolumes()),
 	}
 	if t.Held() {
 		t.Desired = taskstate.Ready

@@ -188,6 +188,8 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.failures.set(r.NodeFailure)
 	case *logv1.Record_Team:
 		s.teams.set(r.Team)
+	case *logv1.Record_ClusterVolume:
+		s.clusterVolumes.set(r.ClusterVolume)
 	case *logv1.Record_Issuer:
 		s.issuers.set(r.Issuer)
 	case *logv1.Record_ReleasedAddress:

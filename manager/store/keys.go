@@ -32,6 +32,8 @@ const (
 	KindTeam = logv1.Kind_KIND_TEAM
 	// KindIssuer exists from feature level 4.
 	KindIssuer = logv1.Kind_KIND_ISSUER
+	// KindClusterVolume exists from feature level 5.
+	KindClusterVolume = logv1.Kind_KIND_CLUSTER_VOLUME
 	// KindNote is the kind of a Change that carries a Note.
 	KindNote = logv1.Kind_KIND_NOTE
 	// KindAudit is the kind of a Change that reports new audit records.

@@ -229,6 +229,18 @@ var kinds = [...]kind{
 			each(e, s.issuers.all(), func(v *modelv1.Issuer) *logv1.Record { return &logv1.Record{Record: &logv1.Record_Issuer{Issuer: v}} })
 		},
 	},
+	KindClusterVolume: {
+		name:    "cluster_volume",
+		version: func(s *state, key []byte) uint64 { return s.clusterVolume(key).GetMeta().GetVersion() },
+		describe: func(old, now *state, key []byte) (name string, w changeText) {
+			return cmp.Or(now.clusterVolume(key), old.clusterVolume(key)).GetSpec().GetName(), w
+		},
+		encode: func(e *encoder, s *state) {
+			each(e, s.clusterVolumes.all(), func(v *modelv1.ClusterVolume) *logv1.Record {
+				return &logv1.Record{Record: &logv1.Record_ClusterVolume{ClusterVolume: v}}
+			})
+		},
+	},
 }
 
 // fileKind returns the description of secrets or configs.

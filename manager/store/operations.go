@@ -65,6 +65,8 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.putNodeFailure(op.PutNodeFailure)
 	case *logv1.Operation_PutTeam:
 		return s.putTeam(op.PutTeam)
+	case *logv1.Operation_PutClusterVolume:
+		return s.putClusterVolume(op.PutClusterVolume)
 	case *logv1.Operation_PutIssuer:
 		return s.putIssuer(op.PutIssuer)
 	case *logv1.Operation_NodeNumber:
@@ -264,6 +266,8 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 	case KindTeam:
 		s.removeTeam(asID(d.GetKey()))
 		return nil
+	case KindClusterVolume:
+		return s.removeClusterVolume(d.GetKey())
 	case KindIssuer:
 		s.removeIssuer(asID(d.GetKey()))
 		return nil

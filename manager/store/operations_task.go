@@ -160,6 +160,8 @@ type taskDecision struct {
 	reason      *string
 	takesOver   bool
 	interrupted bool
+
+	clusterVolumes []id.ID
 }
 
 // decideTask is decide for the task old.
@@ -189,7 +191,7 @@ func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 		if c := s.holdAddresses(t.ID, d.attachments); c != nil {
 			return c
 		}
-		t.Node, t.Attachments, t.DecidedIndex, changed = node, d.attachments, s.index, true
+		t.Node, t.Attachments, t.ClusterVolumes, t.DecidedIndex, changed = node, d.attachments, d.clusterVolumes, s.index, true
 		if c := s.useVolumes(&t, d.volumes); c != nil {
 			return c
 		}

@@ -66,6 +66,7 @@ func (sc teamScope) snapshot() *Snapshot {
 	s.teams = all.teams.where(func(t *modelv1.Team) bool { return sc.owns(t.GetSpec().GetName()) })
 	s.services = all.services.where(func(svc *modelv1.Service) bool { return sc.owns(svc.GetSpec().GetName()) })
 	s.files = all.files.where(func(f *modelv1.File) bool { return sc.owns(f.GetSpec().GetName()) })
+	s.clusterVolumes = all.clusterVolumes.where(func(v *modelv1.ClusterVolume) bool { return sc.owns(v.GetSpec().GetName()) })
 	s.volumes = all.volumes.where(func(v *modelv1.Volume) bool { return sc.owns(v.GetName()) })
 	s.networks = all.networks.where(func(n *modelv1.Network) bool {
 		return slices.ContainsFunc(sc.teams, func(t *modelv1.TeamSpec) bool { return teamspec.MayJoin(t, n.GetSpec().GetName()) })

@@ -32,6 +32,9 @@ const (
 	addressByRelease = 1
 	// userLogins has only the users who have logged in.
 	userLogins = 1
+	// taskWithClusterVolumes has only the tasks with a cluster volume.
+	taskWithClusterVolumes = 3
+	clusterVolumeByName    = 1
 )
 
 // state contains all objects at one index. A published state is read-only. One goroutine
@@ -39,25 +42,27 @@ const (
 type state struct {
 	index uint64
 	// now is log time in Unix nanoseconds.
-	now        int64
-	cluster    *modelv1.Cluster
-	nodes      table[*modelv1.Node]
-	members    table[*modelv1.Member]
-	services   table[*modelv1.Service]
-	revisions  table[*modelv1.Revision]
-	tasks      table[*Task]
-	claims     table[*modelv1.Claim]
-	users      table[*modelv1.User]
-	tokens     table[*modelv1.JoinToken]
-	networks   table[*modelv1.Network]
-	files      table[*modelv1.File]
-	volumes    table[*modelv1.Volume]
-	failures   table[*modelv1.NodeFailure]
-	teams      table[*modelv1.Team]
-	issuers    table[*modelv1.Issuer]
-	addresses  table[*AddressHolder]
-	answered   table[*logv1.CompletedRequest]
-	taskCounts table[*serviceTasks]
+	now       int64
+	cluster   *modelv1.Cluster
+	nodes     table[*modelv1.Node]
+	members   table[*modelv1.Member]
+	services  table[*modelv1.Service]
+	revisions table[*modelv1.Revision]
+	tasks     table[*Task]
+	claims    table[*modelv1.Claim]
+	users     table[*modelv1.User]
+	tokens    table[*modelv1.JoinToken]
+	networks  table[*modelv1.Network]
+	files     table[*modelv1.File]
+	volumes   table[*modelv1.Volume]
+	failures  table[*modelv1.NodeFailure]
+	teams     table[*modelv1.Team]
+	issuers   table[*modelv1.Issuer]
+
+	clusterVolumes table[*modelv1.ClusterVolume]
+	addresses      table[*AddressHolder]
+	answered       table[*logv1.CompletedRequest]
+	taskCounts     table[*serviceTasks]
 	// trail grows only in apply, never in the view of a transaction.
 	trail audit.Trail
 	// underWay is the number of tasks under way (see Task.UnderWay).
@@ -81,19 +86,21 @@ func newState() *state {
 			less: revisionLess,
 			rank: func(r *modelv1.Revision) uint64 { return rankOf(r.GetService()) },
 		}),
-		tasks:      newTable(taskOrders()...),
-		claims:     newTable(claimOrders()...),
-		users:      newTable(userOrders()...),
-		tokens:     newTable(tokenOrders()...),
-		networks:   newTable(networkOrders()...),
-		files:      newTable(fileOrders()...),
-		volumes:    newTable(volumeOrders()...),
-		failures:   newTable(nodeFailureOrder),
-		teams:      newTable(teamOrder),
-		issuers:    newTable(issuerOrder),
-		addresses:  newTable(addressOrders()...),
-		answered:   newTable(answeredOrders()...),
-		taskCounts: newTable(serviceTaskOrders()...),
+		tasks:    newTable(taskOrders()...),
+		claims:   newTable(claimOrders()...),
+		users:    newTable(userOrders()...),
+		tokens:   newTable(tokenOrders()...),
+		networks: newTable(networkOrders()...),
+		files:    newTable(fileOrders()...),
+		volumes:  newTable(volumeOrders()...),
+		failures: newTable(nodeFailureOrder),
+		teams:    newTable(teamOrder),
+		issuers:  newTable(issuerOrder),
+
+		clusterVolumes: newTable(clusterVolumeOrders()...),
+		addresses:      newTable(addressOrders()...),
+		answered:       newTable(answeredOrders()...),
+		taskCounts:     newTable(serviceTaskOrders()...),
 	}
 }
 
@@ -104,7 +111,7 @@ func (s *state) fork() *state {
 		nodes: s.nodes.fork(), members: s.members.fork(), services: s.services.fork(),
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
-		failures: s.failures.fork(), teams: s.teams.fork(), issuers: s.issuers.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
+		failures: s.failures.fork(), teams: s.teams.fork(), issuers: s.issuers.fork(), clusterVolumes: s.clusterVolumes.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
 	}
 }
 
@@ -182,6 +189,10 @@ func taskOrders() []order[*Task] {
 			},
 			rank:  func(t *Task) uint64 { return rankOf(t.Node[:]) },
 			holds: func(t *Task) bool { return !t.Node.IsZero() },
+		},
+		{
+			less:  func(a, b *Task) bool { return id.Compare(a.ID, b.ID) < 0 },
+			holds: func(t *Task) bool { return len(t.ClusterVolumes) > 0 },
 		},
 	}
 }

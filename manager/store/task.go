@@ -48,6 +48,8 @@ type Task struct {
 	Attachments []Attachment
 	// Volumes has the ids of the pinned volumes of the task. It is written with Node.
 	Volumes []id.ID
+	// ClusterVolumes has the ids of the cluster volumes of the task. It is written with Node.
+	ClusterVolumes []id.ID
 	// Detail is the reported status if it has more than a state and its times: message,
 	// error, exit code or container. Else nil.
 	Detail *modelv1.TaskStatus
@@ -120,7 +122,7 @@ func (t *Task) Proto() *modelv1.Task {
 		CreatedIndex: t.CreatedIndex, DecidedIndex: t.DecidedIndex,
 		Desired: t.Desired, Status: t.Status(),
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, Reason: t.Reason,
-		Attachments: attachmentsToProto(t.Attachments), Volumes: idsToProto(t.Volumes),
+		Attachments: attachmentsToProto(t.Attachments), Volumes: idsToProto(t.Volumes), ClusterVolumes: idsToProto(t.ClusterVolumes),
 		Role: t.Role, Memory: t.Memory, RanAt: t.RanAt, HostLost: t.HostLost, Interrupted: t.Interrupted,
 	}
 }
@@ -133,7 +135,7 @@ func TaskFromProto(p *modelv1.Task) *Task {
 		Revision: p.GetRevision(), Slot: p.GetSlot(), Run: p.GetRun(),
 		CreatedIndex: p.GetCreatedIndex(), DecidedIndex: p.GetDecidedIndex(),
 		Desired: p.GetDesired(), CreatedAt: p.GetCreatedAt(), DesiredAt: p.GetDesiredAt(),
-		Reason: p.GetReason(), Attachments: AttachmentsFromProto(p.GetAttachments()), Volumes: idsFromProto(p.GetVolumes()),
+		Reason: p.GetReason(), Attachments: AttachmentsFromProto(p.GetAttachments()), Volumes: idsFromProto(p.GetVolumes()), ClusterVolumes: idsFromProto(p.GetClusterVolumes()),
 		Role: p.GetRole(), Memory: p.GetMemory(), RanAt: p.GetRanAt(), HostLost: p.GetHostLost(), Interrupted: p.GetInterrupted(),
 	}
 	t.observe(p.GetStatus())

@@ -2225,6 +2225,112 @@ func (x *ListNodesResponse) GetNextPage() []byte {
 	return nil
 }
 
+type ListClusterVolumesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Cluster volumes have names, labels and the nodes of their attachments.
+	Filter        *Filter `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	Page          *Page   `protobuf:"bytes,2,opt,name=page,proto3" json:"page,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListClusterVolumesRequest) Reset() {
+	*x = ListClusterVolumesRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListClusterVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListClusterVolumesRequest) ProtoMessage() {}
+
+func (x *ListClusterVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListClusterVolumesRequest.ProtoReflect.Descriptor instead.
+func (*ListClusterVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ListClusterVolumesRequest) GetFilter() *Filter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+func (x *ListClusterVolumesRequest) GetPage() *Page {
+	if x != nil {
+		return x.Page
+	}
+	return nil
+}
+
+type ListClusterVolumesResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Volumes []*ClusterVolumeView   `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// As in Page.
+	NextPage      []byte `protobuf:"bytes,10,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListClusterVolumesResponse) Reset() {
+	*x = ListClusterVolumesResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListClusterVolumesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListClusterVolumesResponse) ProtoMessage() {}
+
+func (x *ListClusterVolumesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListClusterVolumesResponse.ProtoReflect.Descriptor instead.
+func (*ListClusterVolumesResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *ListClusterVolumesResponse) GetVolumes() []*ClusterVolumeView {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ListClusterVolumesResponse) GetNextPage() []byte {
+	if x != nil {
+		return x.NextPage
+	}
+	return nil
+}
+
 type ListVolumesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Volumes have names, labels and nodes.
@@ -2238,7 +2344,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[30]
+	mi := &file_skep_control_v1_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2356,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[30]
+	mi := &file_skep_control_v1_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2369,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{30}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListVolumesRequest) GetFilter() *Filter {
@@ -2302,7 +2408,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[31]
+	mi := &file_skep_control_v1_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2420,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[31]
+	mi := &file_skep_control_v1_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2433,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{31}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*VolumeView {
@@ -2361,7 +2467,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[32]
+	mi := &file_skep_control_v1_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2373,7 +2479,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[32]
+	mi := &file_skep_control_v1_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2492,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{32}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetNodeRequest) GetRef() string {
@@ -2409,7 +2515,7 @@ type GetNodeResponse struct {
 
 func (x *GetNodeResponse) Reset() {
 	*x = GetNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[33]
+	mi := &file_skep_control_v1_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2421,7 +2527,7 @@ func (x *GetNodeResponse) String() string {
 func (*GetNodeResponse) ProtoMessage() {}
 
 func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[33]
+	mi := &file_skep_control_v1_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2434,7 +2540,7 @@ func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{33}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetNodeResponse) GetNode() *NodeView {
@@ -2472,7 +2578,7 @@ type CheckNodeNetworkRequest struct {
 
 func (x *CheckNodeNetworkRequest) Reset() {
 	*x = CheckNodeNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[34]
+	mi := &file_skep_control_v1_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2484,7 +2590,7 @@ func (x *CheckNodeNetworkRequest) String() string {
 func (*CheckNodeNetworkRequest) ProtoMessage() {}
 
 func (x *CheckNodeNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[34]
+	mi := &file_skep_control_v1_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2603,7 @@ func (x *CheckNodeNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckNodeNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CheckNodeNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{34}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CheckNodeNetworkRequest) GetRef() string {
@@ -2532,7 +2638,7 @@ type CheckNodeNetworkResponse struct {
 
 func (x *CheckNodeNetworkResponse) Reset() {
 	*x = CheckNodeNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[35]
+	mi := &file_skep_control_v1_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2650,7 @@ func (x *CheckNodeNetworkResponse) String() string {
 func (*CheckNodeNetworkResponse) ProtoMessage() {}
 
 func (x *CheckNodeNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[35]
+	mi := &file_skep_control_v1_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2663,7 @@ func (x *CheckNodeNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckNodeNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CheckNodeNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{35}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CheckNodeNetworkResponse) GetNetwork() *v11.CheckNetworkResponse {
@@ -2602,7 +2708,7 @@ type UpdateNodeRequest struct {
 
 func (x *UpdateNodeRequest) Reset() {
 	*x = UpdateNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[36]
+	mi := &file_skep_control_v1_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2614,7 +2720,7 @@ func (x *UpdateNodeRequest) String() string {
 func (*UpdateNodeRequest) ProtoMessage() {}
 
 func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[36]
+	mi := &file_skep_control_v1_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2627,7 +2733,7 @@ func (x *UpdateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeRequest.ProtoReflect.Descriptor instead.
 func (*UpdateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{36}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpdateNodeRequest) GetRequestId() []byte {
@@ -2727,7 +2833,7 @@ type UpdateNodeResponse struct {
 
 func (x *UpdateNodeResponse) Reset() {
 	*x = UpdateNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[37]
+	mi := &file_skep_control_v1_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2845,7 @@ func (x *UpdateNodeResponse) String() string {
 func (*UpdateNodeResponse) ProtoMessage() {}
 
 func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[37]
+	mi := &file_skep_control_v1_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2858,7 @@ func (x *UpdateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateNodeResponse.ProtoReflect.Descriptor instead.
 func (*UpdateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{37}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UpdateNodeResponse) GetNode() *NodeView {
@@ -2786,7 +2892,7 @@ type PreviewNodeRequest struct {
 
 func (x *PreviewNodeRequest) Reset() {
 	*x = PreviewNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	mi := &file_skep_control_v1_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2798,7 +2904,7 @@ func (x *PreviewNodeRequest) String() string {
 func (*PreviewNodeRequest) ProtoMessage() {}
 
 func (x *PreviewNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	mi := &file_skep_control_v1_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2811,7 +2917,7 @@ func (x *PreviewNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewNodeRequest.ProtoReflect.Descriptor instead.
 func (*PreviewNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PreviewNodeRequest) GetRef() string {
@@ -2837,7 +2943,7 @@ type PreviewNodeResponse struct {
 
 func (x *PreviewNodeResponse) Reset() {
 	*x = PreviewNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	mi := &file_skep_control_v1_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2849,7 +2955,7 @@ func (x *PreviewNodeResponse) String() string {
 func (*PreviewNodeResponse) ProtoMessage() {}
 
 func (x *PreviewNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	mi := &file_skep_control_v1_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2862,7 +2968,7 @@ func (x *PreviewNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewNodeResponse.ProtoReflect.Descriptor instead.
 func (*PreviewNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PreviewNodeResponse) GetEffects() []*Effect {
@@ -2882,7 +2988,7 @@ type PreviewServiceRequest struct {
 
 func (x *PreviewServiceRequest) Reset() {
 	*x = PreviewServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	mi := &file_skep_control_v1_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +3000,7 @@ func (x *PreviewServiceRequest) String() string {
 func (*PreviewServiceRequest) ProtoMessage() {}
 
 func (x *PreviewServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	mi := &file_skep_control_v1_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3013,7 @@ func (x *PreviewServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewServiceRequest.ProtoReflect.Descriptor instead.
 func (*PreviewServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PreviewServiceRequest) GetUpdate() *UpdateServiceRequest {
@@ -2926,7 +3032,7 @@ type PreviewServiceResponse struct {
 
 func (x *PreviewServiceResponse) Reset() {
 	*x = PreviewServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	mi := &file_skep_control_v1_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3044,7 @@ func (x *PreviewServiceResponse) String() string {
 func (*PreviewServiceResponse) ProtoMessage() {}
 
 func (x *PreviewServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	mi := &file_skep_control_v1_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3057,7 @@ func (x *PreviewServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewServiceResponse.ProtoReflect.Descriptor instead.
 func (*PreviewServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PreviewServiceResponse) GetEffects() []*Effect {
@@ -2974,7 +3080,7 @@ type Effect struct {
 
 func (x *Effect) Reset() {
 	*x = Effect{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	mi := &file_skep_control_v1_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3092,7 @@ func (x *Effect) String() string {
 func (*Effect) ProtoMessage() {}
 
 func (x *Effect) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	mi := &file_skep_control_v1_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3105,7 @@ func (x *Effect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Effect.ProtoReflect.Descriptor instead.
 func (*Effect) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Effect) GetText() string {
@@ -3024,7 +3130,7 @@ type ListNodeFailuresRequest struct {
 
 func (x *ListNodeFailuresRequest) Reset() {
 	*x = ListNodeFailuresRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	mi := &file_skep_control_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3036,7 +3142,7 @@ func (x *ListNodeFailuresRequest) String() string {
 func (*ListNodeFailuresRequest) ProtoMessage() {}
 
 func (x *ListNodeFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	mi := &file_skep_control_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3049,7 +3155,7 @@ func (x *ListNodeFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodeFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListNodeFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 type ListNodeFailuresResponse struct {
@@ -3061,7 +3167,7 @@ type ListNodeFailuresResponse struct {
 
 func (x *ListNodeFailuresResponse) Reset() {
 	*x = ListNodeFailuresResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	mi := &file_skep_control_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3179,7 @@ func (x *ListNodeFailuresResponse) String() string {
 func (*ListNodeFailuresResponse) ProtoMessage() {}
 
 func (x *ListNodeFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	mi := &file_skep_control_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3192,7 @@ func (x *ListNodeFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodeFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListNodeFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListNodeFailuresResponse) GetFailures() []*v1.NodeFailure {
@@ -3107,7 +3213,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[45]
+	mi := &file_skep_control_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3225,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[45]
+	mi := &file_skep_control_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3238,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RemoveNodeRequest) GetRequestId() []byte {
@@ -3166,7 +3272,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[46]
+	mi := &file_skep_control_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3284,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[46]
+	mi := &file_skep_control_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3297,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RemoveNodeResponse) GetId() []byte {
@@ -3226,7 +3332,7 @@ type CreateServiceRequest struct {
 
 func (x *CreateServiceRequest) Reset() {
 	*x = CreateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[47]
+	mi := &file_skep_control_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3238,7 +3344,7 @@ func (x *CreateServiceRequest) String() string {
 func (*CreateServiceRequest) ProtoMessage() {}
 
 func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[47]
+	mi := &file_skep_control_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3251,7 +3357,7 @@ func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreateServiceRequest) GetRequestId() []byte {
@@ -3310,7 +3416,7 @@ type NetworkRef struct {
 
 func (x *NetworkRef) Reset() {
 	*x = NetworkRef{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[48]
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3322,7 +3428,7 @@ func (x *NetworkRef) String() string {
 func (*NetworkRef) ProtoMessage() {}
 
 func (x *NetworkRef) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[48]
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3441,7 @@ func (x *NetworkRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkRef.ProtoReflect.Descriptor instead.
 func (*NetworkRef) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NetworkRef) GetRef() string {
@@ -3362,7 +3468,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[49]
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3480,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[49]
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3493,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CreateServiceResponse) GetId() []byte {
@@ -3436,7 +3542,7 @@ type ServiceView struct {
 
 func (x *ServiceView) Reset() {
 	*x = ServiceView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3554,7 @@ func (x *ServiceView) String() string {
 func (*ServiceView) ProtoMessage() {}
 
 func (x *ServiceView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3567,7 @@ func (x *ServiceView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceView.ProtoReflect.Descriptor instead.
 func (*ServiceView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ServiceView) GetService() *v1.Service {
@@ -3562,7 +3668,7 @@ type NetworkSummary struct {
 
 func (x *NetworkSummary) Reset() {
 	*x = NetworkSummary{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3680,7 @@ func (x *NetworkSummary) String() string {
 func (*NetworkSummary) ProtoMessage() {}
 
 func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3693,7 @@ func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSummary.ProtoReflect.Descriptor instead.
 func (*NetworkSummary) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NetworkSummary) GetId() []byte {
@@ -3628,7 +3734,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3640,7 +3746,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3653,7 +3759,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListServicesRequest) GetFilter() *Filter {
@@ -3681,7 +3787,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3799,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3812,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceView {
@@ -3732,7 +3838,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3850,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3863,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3776,7 +3882,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3894,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3907,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *GetServiceResponse) GetService() *ServiceView {
@@ -3845,7 +3951,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3963,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3976,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UpdateServiceRequest) GetRequestId() []byte {
@@ -3970,7 +4076,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4088,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4101,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpdateServiceResponse) GetId() []byte {
@@ -4036,7 +4142,7 @@ type RemoveServiceRequest struct {
 
 func (x *RemoveServiceRequest) Reset() {
 	*x = RemoveServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4048,7 +4154,7 @@ func (x *RemoveServiceRequest) String() string {
 func (*RemoveServiceRequest) ProtoMessage() {}
 
 func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4061,7 +4167,7 @@ func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveServiceRequest) GetRequestId() []byte {
@@ -4087,7 +4193,7 @@ type RemoveServiceResponse struct {
 
 func (x *RemoveServiceResponse) Reset() {
 	*x = RemoveServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4099,7 +4205,7 @@ func (x *RemoveServiceResponse) String() string {
 func (*RemoveServiceResponse) ProtoMessage() {}
 
 func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4112,7 +4218,7 @@ func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveServiceResponse) GetId() []byte {
@@ -4132,7 +4238,7 @@ type CreateNetworkRequest struct {
 
 func (x *CreateNetworkRequest) Reset() {
 	*x = CreateNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4250,7 @@ func (x *CreateNetworkRequest) String() string {
 func (*CreateNetworkRequest) ProtoMessage() {}
 
 func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4263,7 @@ func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CreateNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateNetworkRequest) GetRequestId() []byte {
@@ -4185,7 +4291,7 @@ type CreateNetworkResponse struct {
 
 func (x *CreateNetworkResponse) Reset() {
 	*x = CreateNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4197,7 +4303,7 @@ func (x *CreateNetworkResponse) String() string {
 func (*CreateNetworkResponse) ProtoMessage() {}
 
 func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4210,7 +4316,7 @@ func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CreateNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CreateNetworkResponse) GetId() []byte {
@@ -4237,7 +4343,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4355,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4368,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListNetworksRequest) GetFilter() *Filter {
@@ -4291,7 +4397,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4409,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4422,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*v1.Network {
@@ -4342,7 +4448,7 @@ type GetNetworkRequest struct {
 
 func (x *GetNetworkRequest) Reset() {
 	*x = GetNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4354,7 +4460,7 @@ func (x *GetNetworkRequest) String() string {
 func (*GetNetworkRequest) ProtoMessage() {}
 
 func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4367,7 +4473,7 @@ func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkRequest.ProtoReflect.Descriptor instead.
 func (*GetNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetNetworkRequest) GetRef() string {
@@ -4386,7 +4492,7 @@ type GetNetworkResponse struct {
 
 func (x *GetNetworkResponse) Reset() {
 	*x = GetNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4398,7 +4504,7 @@ func (x *GetNetworkResponse) String() string {
 func (*GetNetworkResponse) ProtoMessage() {}
 
 func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4517,7 @@ func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkResponse.ProtoReflect.Descriptor instead.
 func (*GetNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetNetworkResponse) GetNetwork() *v1.Network {
@@ -4431,7 +4537,7 @@ type RemoveNetworkRequest struct {
 
 func (x *RemoveNetworkRequest) Reset() {
 	*x = RemoveNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4549,7 @@ func (x *RemoveNetworkRequest) String() string {
 func (*RemoveNetworkRequest) ProtoMessage() {}
 
 func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4562,7 @@ func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RemoveNetworkRequest) GetRequestId() []byte {
@@ -4482,7 +4588,7 @@ type RemoveNetworkResponse struct {
 
 func (x *RemoveNetworkResponse) Reset() {
 	*x = RemoveNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4494,7 +4600,7 @@ func (x *RemoveNetworkResponse) String() string {
 func (*RemoveNetworkResponse) ProtoMessage() {}
 
 func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4507,7 +4613,7 @@ func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RemoveNetworkResponse) GetId() []byte {
@@ -4529,7 +4635,7 @@ type CreateSecretRequest struct {
 
 func (x *CreateSecretRequest) Reset() {
 	*x = CreateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +4647,7 @@ func (x *CreateSecretRequest) String() string {
 func (*CreateSecretRequest) ProtoMessage() {}
 
 func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +4660,7 @@ func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretRequest.ProtoReflect.Descriptor instead.
 func (*CreateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CreateSecretRequest) GetRequestId() []byte {
@@ -4587,7 +4693,7 @@ type CreateSecretResponse struct {
 
 func (x *CreateSecretResponse) Reset() {
 	*x = CreateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4705,7 @@ func (x *CreateSecretResponse) String() string {
 func (*CreateSecretResponse) ProtoMessage() {}
 
 func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4718,7 @@ func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretResponse.ProtoReflect.Descriptor instead.
 func (*CreateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateSecretResponse) GetId() []byte {
@@ -4632,7 +4738,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4750,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4763,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListSecretsRequest) GetFilter() *Filter {
@@ -4688,7 +4794,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4700,7 +4806,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4713,7 +4819,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*v1.File {
@@ -4746,7 +4852,7 @@ type GetSecretRequest struct {
 
 func (x *GetSecretRequest) Reset() {
 	*x = GetSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4864,7 @@ func (x *GetSecretRequest) String() string {
 func (*GetSecretRequest) ProtoMessage() {}
 
 func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4877,7 @@ func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetSecretRequest) GetRef() string {
@@ -4792,7 +4898,7 @@ type GetSecretResponse struct {
 
 func (x *GetSecretResponse) Reset() {
 	*x = GetSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +4910,7 @@ func (x *GetSecretResponse) String() string {
 func (*GetSecretResponse) ProtoMessage() {}
 
 func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4923,7 @@ func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetSecretResponse) GetSecret() *v1.File {
@@ -4850,7 +4956,7 @@ type UpdateSecretRequest struct {
 
 func (x *UpdateSecretRequest) Reset() {
 	*x = UpdateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4862,7 +4968,7 @@ func (x *UpdateSecretRequest) String() string {
 func (*UpdateSecretRequest) ProtoMessage() {}
 
 func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4875,7 +4981,7 @@ func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UpdateSecretRequest) GetRequestId() []byte {
@@ -4922,7 +5028,7 @@ type UpdateSecretResponse struct {
 
 func (x *UpdateSecretResponse) Reset() {
 	*x = UpdateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4934,7 +5040,7 @@ func (x *UpdateSecretResponse) String() string {
 func (*UpdateSecretResponse) ProtoMessage() {}
 
 func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4947,7 +5053,7 @@ func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretResponse.ProtoReflect.Descriptor instead.
 func (*UpdateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *UpdateSecretResponse) GetId() []byte {
@@ -4967,7 +5073,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4979,7 +5085,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4992,7 +5098,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RemoveSecretRequest) GetRequestId() []byte {
@@ -5020,7 +5126,7 @@ type RemoveSecretResponse struct {
 
 func (x *RemoveSecretResponse) Reset() {
 	*x = RemoveSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5032,7 +5138,7 @@ func (x *RemoveSecretResponse) String() string {
 func (*RemoveSecretResponse) ProtoMessage() {}
 
 func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5045,7 +5151,7 @@ func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretResponse.ProtoReflect.Descriptor instead.
 func (*RemoveSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RemoveSecretResponse) GetId() []byte {
@@ -5074,7 +5180,7 @@ type CreateConfigRequest struct {
 
 func (x *CreateConfigRequest) Reset() {
 	*x = CreateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5192,7 @@ func (x *CreateConfigRequest) String() string {
 func (*CreateConfigRequest) ProtoMessage() {}
 
 func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5205,7 @@ func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigRequest.ProtoReflect.Descriptor instead.
 func (*CreateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateConfigRequest) GetRequestId() []byte {
@@ -5132,7 +5238,7 @@ type CreateConfigResponse struct {
 
 func (x *CreateConfigResponse) Reset() {
 	*x = CreateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5250,7 @@ func (x *CreateConfigResponse) String() string {
 func (*CreateConfigResponse) ProtoMessage() {}
 
 func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5263,7 @@ func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigResponse.ProtoReflect.Descriptor instead.
 func (*CreateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateConfigResponse) GetId() []byte {
@@ -5177,7 +5283,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5295,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5308,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListConfigsRequest) GetFilter() *Filter {
@@ -5233,7 +5339,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5245,7 +5351,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5258,7 +5364,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*v1.File {
@@ -5291,7 +5397,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5409,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5422,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetConfigRequest) GetRef() string {
@@ -5337,7 +5443,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5349,7 +5455,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5362,7 +5468,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetConfigResponse) GetConfig() *v1.File {
@@ -5393,7 +5499,7 @@ type UpdateConfigRequest struct {
 
 func (x *UpdateConfigRequest) Reset() {
 	*x = UpdateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5405,7 +5511,7 @@ func (x *UpdateConfigRequest) String() string {
 func (*UpdateConfigRequest) ProtoMessage() {}
 
 func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5418,7 +5524,7 @@ func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigRequest.ProtoReflect.Descriptor instead.
 func (*UpdateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *UpdateConfigRequest) GetRequestId() []byte {
@@ -5458,7 +5564,7 @@ type UpdateConfigResponse struct {
 
 func (x *UpdateConfigResponse) Reset() {
 	*x = UpdateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5470,7 +5576,7 @@ func (x *UpdateConfigResponse) String() string {
 func (*UpdateConfigResponse) ProtoMessage() {}
 
 func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5483,7 +5589,7 @@ func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigResponse.ProtoReflect.Descriptor instead.
 func (*UpdateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *UpdateConfigResponse) GetId() []byte {
@@ -5503,7 +5609,7 @@ type RemoveConfigRequest struct {
 
 func (x *RemoveConfigRequest) Reset() {
 	*x = RemoveConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5515,7 +5621,7 @@ func (x *RemoveConfigRequest) String() string {
 func (*RemoveConfigRequest) ProtoMessage() {}
 
 func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5528,7 +5634,7 @@ func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RemoveConfigRequest) GetRequestId() []byte {
@@ -5556,7 +5662,7 @@ type RemoveConfigResponse struct {
 
 func (x *RemoveConfigResponse) Reset() {
 	*x = RemoveConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5568,7 +5674,7 @@ func (x *RemoveConfigResponse) String() string {
 func (*RemoveConfigResponse) ProtoMessage() {}
 
 func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5581,7 +5687,7 @@ func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RemoveConfigResponse) GetId() []byte {
@@ -5615,7 +5721,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5627,7 +5733,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5640,7 +5746,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -5684,7 +5790,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +5802,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5815,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -5757,7 +5863,7 @@ type TaskView struct {
 
 func (x *TaskView) Reset() {
 	*x = TaskView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5769,7 +5875,7 @@ func (x *TaskView) String() string {
 func (*TaskView) ProtoMessage() {}
 
 func (x *TaskView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5782,7 +5888,7 @@ func (x *TaskView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskView.ProtoReflect.Descriptor instead.
 func (*TaskView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *TaskView) GetTask() *v1.Task {
@@ -5876,7 +5982,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5888,7 +5994,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5901,7 +6007,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListTasksRequest) GetFilter() *Filter {
@@ -5945,7 +6051,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5957,7 +6063,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5970,7 +6076,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskView {
@@ -6007,7 +6113,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6019,7 +6125,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6032,7 +6138,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -6082,7 +6188,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6094,7 +6200,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6107,7 +6213,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -6182,7 +6288,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6194,7 +6300,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6207,7 +6313,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -6259,7 +6365,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6377,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6390,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -6348,7 +6454,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6360,7 +6466,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6373,7 +6479,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -6436,7 +6542,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6448,7 +6554,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6461,7 +6567,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Event) GetType() string {
@@ -6530,7 +6636,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6542,7 +6648,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +6661,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -6602,7 +6708,7 @@ type LoginResponse struct {
 
 func (x *LoginResponse) Reset() {
 	*x = LoginResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6720,7 @@ func (x *LoginResponse) String() string {
 func (*LoginResponse) ProtoMessage() {}
 
 func (x *LoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6733,7 @@ func (x *LoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
 func (*LoginResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *LoginResponse) GetIssued() *IssuedUser {
@@ -6656,7 +6762,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6668,7 +6774,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +6787,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -6742,7 +6848,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6754,7 +6860,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6767,7 +6873,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -6786,7 +6892,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6904,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6917,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -6834,7 +6940,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6846,7 +6952,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +6965,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -6892,7 +6998,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +7010,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7023,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -6936,7 +7042,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6948,7 +7054,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6961,7 +7067,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -6981,7 +7087,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7099,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7112,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -7032,7 +7138,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7044,7 +7150,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7057,7 +7163,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -7080,7 +7186,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7092,7 +7198,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7105,7 +7211,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -7145,7 +7251,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7157,7 +7263,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7170,7 +7276,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7190,7 +7296,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7308,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7321,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7241,7 +7347,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7253,7 +7359,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7266,7 +7372,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7288,7 +7394,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7300,7 +7406,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7313,7 +7419,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7339,7 +7445,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7457,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7470,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7382,7 +7488,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7394,7 +7500,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7407,7 +7513,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 type ListManagersResponse struct {
@@ -7421,7 +7527,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7433,7 +7539,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7446,7 +7552,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7487,7 +7593,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7605,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7618,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -7606,7 +7712,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7724,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7737,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -7664,7 +7770,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7676,7 +7782,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7689,7 +7795,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -7713,7 +7819,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7725,7 +7831,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7738,7 +7844,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -7772,7 +7878,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7784,7 +7890,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7797,7 +7903,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -7818,7 +7924,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7830,7 +7936,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7843,7 +7949,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -7870,7 +7976,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7882,7 +7988,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7895,7 +8001,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -7921,7 +8027,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7933,7 +8039,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7946,7 +8052,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -7966,7 +8072,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8084,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8097,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -8019,7 +8125,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8031,7 +8137,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8044,7 +8150,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -8071,7 +8177,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8083,7 +8189,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8096,7 +8202,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -8124,7 +8230,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8242,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8255,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8174,7 +8280,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8186,7 +8292,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8199,7 +8305,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8216,7 +8322,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8334,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8347,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8281,7 +8387,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8293,7 +8399,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8306,7 +8412,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8347,7 +8453,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8359,7 +8465,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8372,7 +8478,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8400,7 +8506,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8412,7 +8518,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8425,7 +8531,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -8450,7 +8556,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8568,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8581,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 type ReadAuditRequest struct {
@@ -8500,7 +8606,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8512,7 +8618,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8525,7 +8631,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8596,7 +8702,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8714,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8621,7 +8727,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8671,7 +8777,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8683,7 +8789,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8696,7 +8802,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8740,7 +8846,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8752,7 +8858,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8765,7 +8871,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8809,7 +8915,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8821,7 +8927,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8834,7 +8940,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -8889,7 +8995,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8901,7 +9007,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9020,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -8941,7 +9047,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8953,7 +9059,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8966,7 +9072,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9068,7 +9174,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9080,7 +9186,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9093,7 +9199,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9127,7 +9233,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9139,7 +9245,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9152,7 +9258,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9181,7 +9287,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9193,7 +9299,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9206,7 +9312,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9248,7 +9354,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9412,6 +9518,13 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11ListNodesResponse\x12/\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x19.skep.control.v1.NodeViewR\x05nodes\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\x12\x1b\n" +
+	"\tnext_page\x18\n" +
+	" \x01(\fR\bnextPage\"w\n" +
+	"\x19ListClusterVolumesRequest\x12/\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
+	"\x04page\x18\x02 \x01(\v2\x15.skep.control.v1.PageR\x04page\"w\n" +
+	"\x1aListClusterVolumesResponse\x12<\n" +
+	"\avolumes\x18\x01 \x03(\v2\".skep.control.v1.ClusterVolumeViewR\avolumes\x12\x1b\n" +
 	"\tnext_page\x18\n" +
 	" \x01(\fR\bnextPage\"\x86\x01\n" +
 	"\x12ListVolumesRequest\x12/\n" +
@@ -9935,7 +10048,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\x94g\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xa0n\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -10027,7 +10140,19 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x0eReplaceVolumes\x12&.skep.control.v1.ReplaceVolumesRequest\x1a'.skep.control.v1.ReplaceVolumesResponse\"\x1f\xa2\xbb\x18\x1b\n" +
 	"\x01\x05\x10\x01(\x022\x10restore a volumeH\x01\x12w\n" +
 	"\vUnpinVolume\x12#.skep.control.v1.UnpinVolumeRequest\x1a$.skep.control.v1.UnpinVolumeResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x0eunpin a volumeH\x01\x12{\n" +
+	"\x01\x05\x10\x01(\x022\x0eunpin a volumeH\x01\x12\x96\x01\n" +
+	"\x13CreateClusterVolume\x12+.skep.control.v1.CreateClusterVolumeRequest\x1a,.skep.control.v1.CreateClusterVolumeResponse\"$\xa2\xbb\x18 \n" +
+	"\x01\x05\x10\x01(\x022\x17create a cluster volume\x12\x96\x01\n" +
+	"\x12ListClusterVolumes\x12*.skep.control.v1.ListClusterVolumesRequest\x1a+.skep.control.v1.ListClusterVolumesResponse\"'\xa2\xbb\x18#\n" +
+	"\x01\x05\x18\x01(\x012\x18list the cluster volumesH\x01\x12\x8c\x01\n" +
+	"\x10GetClusterVolume\x12(.skep.control.v1.GetClusterVolumeRequest\x1a).skep.control.v1.GetClusterVolumeResponse\"#\xa2\xbb\x18\x1f\n" +
+	"\x01\x05\x18\x01(\x012\x14see a cluster volumeH\x01\x12\x96\x01\n" +
+	"\x13UpdateClusterVolume\x12+.skep.control.v1.UpdateClusterVolumeRequest\x1a,.skep.control.v1.UpdateClusterVolumeResponse\"$\xa2\xbb\x18 \n" +
+	"\x01\x05\x10\x01(\x022\x17update a cluster volume\x12\x96\x01\n" +
+	"\x13RemoveClusterVolume\x12+.skep.control.v1.RemoveClusterVolumeRequest\x1a,.skep.control.v1.RemoveClusterVolumeResponse\"$\xa2\xbb\x18 \n" +
+	"\x01\x05\x10\x01(\x022\x17remove a cluster volume\x12\x96\x01\n" +
+	"\x13DetachClusterVolume\x12+.skep.control.v1.DetachClusterVolumeRequest\x1a,.skep.control.v1.DetachClusterVolumeResponse\"$\xa2\xbb\x18 \n" +
+	"\x01\x05\x10\x01(\x022\x17detach a cluster volume\x12{\n" +
 	"\fCreateConfig\x12$.skep.control.v1.CreateConfigRequest\x1a%.skep.control.v1.CreateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x10\x01(\x022\x0fcreate a configH\x01\x12y\n" +
 	"\vListConfigs\x12#.skep.control.v1.ListConfigsRequest\x1a$.skep.control.v1.ListConfigsResponse\"\x1f\xa2\xbb\x18\x1b\n" +
@@ -10184,7 +10309,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 151)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10218,599 +10343,627 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*Page)(nil),                            // 29: skep.control.v1.Page
 	(*Filter)(nil),                          // 30: skep.control.v1.Filter
 	(*ListNodesResponse)(nil),               // 31: skep.control.v1.ListNodesResponse
-	(*ListVolumesRequest)(nil),              // 32: skep.control.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),             // 33: skep.control.v1.ListVolumesResponse
-	(*GetNodeRequest)(nil),                  // 34: skep.control.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),                 // 35: skep.control.v1.GetNodeResponse
-	(*CheckNodeNetworkRequest)(nil),         // 36: skep.control.v1.CheckNodeNetworkRequest
-	(*CheckNodeNetworkResponse)(nil),        // 37: skep.control.v1.CheckNodeNetworkResponse
-	(*UpdateNodeRequest)(nil),               // 38: skep.control.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),              // 39: skep.control.v1.UpdateNodeResponse
-	(*PreviewNodeRequest)(nil),              // 40: skep.control.v1.PreviewNodeRequest
-	(*PreviewNodeResponse)(nil),             // 41: skep.control.v1.PreviewNodeResponse
-	(*PreviewServiceRequest)(nil),           // 42: skep.control.v1.PreviewServiceRequest
-	(*PreviewServiceResponse)(nil),          // 43: skep.control.v1.PreviewServiceResponse
-	(*Effect)(nil),                          // 44: skep.control.v1.Effect
-	(*ListNodeFailuresRequest)(nil),         // 45: skep.control.v1.ListNodeFailuresRequest
-	(*ListNodeFailuresResponse)(nil),        // 46: skep.control.v1.ListNodeFailuresResponse
-	(*RemoveNodeRequest)(nil),               // 47: skep.control.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),              // 48: skep.control.v1.RemoveNodeResponse
-	(*CreateServiceRequest)(nil),            // 49: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                      // 50: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),           // 51: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),                     // 52: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),                  // 53: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),             // 54: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),            // 55: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),               // 56: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),              // 57: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),            // 58: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),           // 59: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),            // 60: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),           // 61: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),            // 62: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),           // 63: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),             // 64: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),            // 65: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),               // 66: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),              // 67: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),            // 68: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),           // 69: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),             // 70: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),            // 71: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),              // 72: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),             // 73: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),                // 74: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),               // 75: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),             // 76: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),            // 77: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),             // 78: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),            // 79: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),             // 80: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),            // 81: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),              // 82: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),             // 83: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),                // 84: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),               // 85: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),             // 86: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),            // 87: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),             // 88: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),            // 89: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),             // 90: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),            // 91: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                        // 92: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),                // 93: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 94: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),             // 95: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),            // 96: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),              // 97: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                     // 98: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),             // 99: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                           // 100: skep.control.v1.Event
-	(*IssuedUser)(nil),                      // 101: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                   // 102: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),               // 103: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),              // 104: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),                // 105: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 106: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),                  // 107: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),                 // 108: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),               // 109: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),              // 110: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),              // 111: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),             // 112: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),                // 113: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),               // 114: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),     // 115: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil),    // 116: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),             // 117: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),            // 118: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),              // 119: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),             // 120: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),               // 121: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),              // 122: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),                 // 123: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),                // 124: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),              // 125: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),             // 126: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),               // 127: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),              // 128: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),               // 129: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),              // 130: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),             // 131: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),            // 132: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),          // 133: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 134: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 135: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 136: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 137: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 138: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 139: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 140: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 141: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 142: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 143: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 144: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 145: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 146: skep.control.v1.TrialRefusal
-	nil,                                     // 147: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 148: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 149: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 150: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 151: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 152: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 153: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 154: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 155: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 156: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 157: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 158: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 159: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 160: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 161: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 162: skep.model.v1.Node
-	(v1.Membership)(0),                      // 163: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 164: skep.model.v1.TaskState
-	(*VolumeView)(nil),                      // 165: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 166: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 167: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 168: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 169: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 170: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 171: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 172: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 173: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 174: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 175: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 176: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 177: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 178: skep.model.v1.File
-	(*FileUser)(nil),                        // 179: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 180: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 181: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 182: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 183: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 184: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 185: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 186: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                        // 187: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 188: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 189: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 190: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 191: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 192: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 193: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 194: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 195: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 196: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 197: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 198: skep.control.v1.ReplaceVolumesRequest
-	(*UnpinVolumeRequest)(nil),              // 199: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),             // 200: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 201: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 202: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 203: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 204: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 205: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 206: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 207: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 208: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 209: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 210: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 211: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 212: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 213: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 214: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 215: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 216: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 217: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 218: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 219: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 220: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 221: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 222: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 223: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 224: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 225: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 226: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 227: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 228: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 229: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 230: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 231: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 232: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 233: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 234: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 235: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 236: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 237: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 238: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 239: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 240: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 241: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 242: skep.control.v1.ReplaceVolumesResponse
-	(*UnpinVolumeResponse)(nil),             // 243: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),            // 244: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 245: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 246: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 247: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 248: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 249: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 250: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 251: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 252: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 253: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 254: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 255: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 256: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 257: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 258: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 259: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 260: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 261: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 262: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 263: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 264: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 265: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 266: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 267: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 268: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 269: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 270: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 271: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 272: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 273: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 274: skep.control.v1.RemoveLoginRuleResponse
+	(*ListClusterVolumesRequest)(nil),       // 32: skep.control.v1.ListClusterVolumesRequest
+	(*ListClusterVolumesResponse)(nil),      // 33: skep.control.v1.ListClusterVolumesResponse
+	(*ListVolumesRequest)(nil),              // 34: skep.control.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),             // 35: skep.control.v1.ListVolumesResponse
+	(*GetNodeRequest)(nil),                  // 36: skep.control.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),                 // 37: skep.control.v1.GetNodeResponse
+	(*CheckNodeNetworkRequest)(nil),         // 38: skep.control.v1.CheckNodeNetworkRequest
+	(*CheckNodeNetworkResponse)(nil),        // 39: skep.control.v1.CheckNodeNetworkResponse
+	(*UpdateNodeRequest)(nil),               // 40: skep.control.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),              // 41: skep.control.v1.UpdateNodeResponse
+	(*PreviewNodeRequest)(nil),              // 42: skep.control.v1.PreviewNodeRequest
+	(*PreviewNodeResponse)(nil),             // 43: skep.control.v1.PreviewNodeResponse
+	(*PreviewServiceRequest)(nil),           // 44: skep.control.v1.PreviewServiceRequest
+	(*PreviewServiceResponse)(nil),          // 45: skep.control.v1.PreviewServiceResponse
+	(*Effect)(nil),                          // 46: skep.control.v1.Effect
+	(*ListNodeFailuresRequest)(nil),         // 47: skep.control.v1.ListNodeFailuresRequest
+	(*ListNodeFailuresResponse)(nil),        // 48: skep.control.v1.ListNodeFailuresResponse
+	(*RemoveNodeRequest)(nil),               // 49: skep.control.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),              // 50: skep.control.v1.RemoveNodeResponse
+	(*CreateServiceRequest)(nil),            // 51: skep.control.v1.CreateServiceRequest
+	(*NetworkRef)(nil),                      // 52: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),           // 53: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),                     // 54: skep.control.v1.ServiceView
+	(*NetworkSummary)(nil),                  // 55: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),             // 56: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),            // 57: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),               // 58: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),              // 59: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),            // 60: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),           // 61: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),            // 62: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),           // 63: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),            // 64: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),           // 65: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),             // 66: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),            // 67: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),               // 68: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),              // 69: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),            // 70: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),           // 71: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),             // 72: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),            // 73: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),              // 74: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),             // 75: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),                // 76: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),               // 77: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),             // 78: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),            // 79: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),             // 80: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),            // 81: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),             // 82: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),            // 83: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),              // 84: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),             // 85: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),                // 86: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 87: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),             // 88: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),            // 89: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),             // 90: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),            // 91: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),             // 92: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),            // 93: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                        // 94: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),                // 95: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 96: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),             // 97: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),            // 98: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 99: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 100: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 101: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 102: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 103: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 104: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 105: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 106: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 107: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 108: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 109: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 110: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 111: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 112: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 113: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 114: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 115: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 116: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 117: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 118: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 119: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 120: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 121: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 122: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 123: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 124: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 125: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 126: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 127: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 128: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 129: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 130: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 131: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 132: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 133: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 134: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),          // 135: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 136: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 137: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 138: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 139: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 140: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 141: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 142: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 143: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 144: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 145: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 146: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 147: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 148: skep.control.v1.TrialRefusal
+	nil,                                     // 149: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 150: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 151: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 152: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 153: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 154: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 155: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 156: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 157: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 158: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 159: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 160: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 161: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 162: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 163: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 164: skep.model.v1.Node
+	(v1.Membership)(0),                      // 165: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 166: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 167: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 168: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 169: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 170: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 171: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 172: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 173: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 174: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 175: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 176: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 177: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 178: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 179: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 180: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 181: skep.model.v1.File
+	(*FileUser)(nil),                        // 182: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 183: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 184: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 185: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 186: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 187: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 188: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 189: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                        // 190: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 191: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 192: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 193: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 194: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 195: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 196: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 197: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 198: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 199: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 200: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 201: skep.control.v1.ReplaceVolumesRequest
+	(*UnpinVolumeRequest)(nil),              // 202: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 203: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 204: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 205: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 206: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 207: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 208: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 209: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 210: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 211: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 212: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 213: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 214: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 215: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 216: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 217: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 218: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 219: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 220: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 221: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 222: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 223: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 224: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 225: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 226: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 227: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 228: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 229: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 230: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 231: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 232: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 233: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 234: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 235: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 236: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 237: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 238: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 239: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 240: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 241: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 242: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 243: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 244: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 245: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 246: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 247: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 248: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 249: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 250: skep.control.v1.ReplaceVolumesResponse
+	(*UnpinVolumeResponse)(nil),             // 251: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 252: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 253: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 254: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 255: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 256: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 257: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 258: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 259: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 260: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 261: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 262: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 263: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 264: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 265: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 266: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 267: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 268: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 269: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 270: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 271: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 272: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 273: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 274: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 275: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 276: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 277: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 278: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 279: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 280: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 281: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 282: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 283: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 284: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 285: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 286: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 287: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	151, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	152, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	153, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	154, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	153, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	154, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	155, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	156, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	155, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	154, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	156, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	154, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	157, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	157, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	156, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	158, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	156, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	159, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	154, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	156, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	158, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	160, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	159, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	157, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	160, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	158, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	161, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	161, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	162, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	161, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	159, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	162, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	160, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	163, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	163, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	164, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	161, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	163, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	164, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	163, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	165, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	166, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
-	30,  // 35: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 36: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	165, // 37: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
-	26,  // 38: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	166, // 39: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	147, // 40: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	161, // 41: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	167, // 42: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	148, // 43: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	26,  // 44: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	167, // 45: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
-	44,  // 46: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	58,  // 47: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
-	44,  // 48: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	168, // 49: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	169, // 50: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	170, // 51: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	171, // 52: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	50,  // 53: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	172, // 54: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	170, // 55: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	170, // 56: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	53,  // 57: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	173, // 58: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	174, // 59: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	30,  // 60: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 61: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	52,  // 62: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	52,  // 63: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	169, // 64: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	170, // 65: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	171, // 66: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	50,  // 67: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	175, // 68: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 69: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 70: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	176, // 71: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	176, // 72: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	177, // 73: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 74: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 75: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	178, // 76: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	179, // 77: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	178, // 78: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	179, // 79: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	177, // 80: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	177, // 81: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 82: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 83: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	178, // 84: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	179, // 85: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	178, // 86: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	179, // 87: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	177, // 88: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	171, // 89: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	180, // 90: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	181, // 91: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	170, // 92: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 93: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 94: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	92,  // 95: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	52,  // 96: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	92,  // 97: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	98,  // 98: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	100, // 99: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	149, // 100: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	182, // 101: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	183, // 102: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	101, // 103: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	184, // 104: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	185, // 105: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	101, // 106: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 107: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	182, // 108: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	182, // 109: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	101, // 110: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 111: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 112: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	183, // 113: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	161, // 114: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	150, // 115: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	186, // 116: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 117: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	186, // 118: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	186, // 119: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	0,   // 120: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	138, // 121: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	140, // 122: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	141, // 123: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	143, // 124: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	62,  // 125: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	144, // 126: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	49,  // 127: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	58,  // 128: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	60,  // 129: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	187, // 130: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	177, // 131: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	146, // 132: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 133: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 134: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 135: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 136: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 137: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 138: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	34,  // 139: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	36,  // 140: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	38,  // 141: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	40,  // 142: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	45,  // 143: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	47,  // 144: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	49,  // 145: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	54,  // 146: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	56,  // 147: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	58,  // 148: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	188, // 149: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	189, // 150: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	42,  // 151: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	142, // 152: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	60,  // 153: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	190, // 154: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	191, // 155: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	62,  // 156: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	64,  // 157: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	66,  // 158: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	68,  // 159: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	70,  // 160: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	72,  // 161: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	74,  // 162: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	76,  // 163: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	192, // 164: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	193, // 165: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	78,  // 166: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	194, // 167: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	32,  // 168: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	195, // 169: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	196, // 170: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	197, // 171: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	198, // 172: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	199, // 173: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	80,  // 174: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	82,  // 175: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	84,  // 176: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	86,  // 177: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	200, // 178: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	88,  // 179: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	90,  // 180: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	201, // 181: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	202, // 182: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	203, // 183: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	204, // 184: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	205, // 185: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	93,  // 186: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	206, // 187: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	207, // 188: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	208, // 189: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	209, // 190: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	210, // 191: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	211, // 192: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	212, // 193: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	213, // 194: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	95,  // 195: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	214, // 196: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	103, // 197: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	105, // 198: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	107, // 199: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	109, // 200: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	111, // 201: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	113, // 202: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	115, // 203: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	117, // 204: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	119, // 205: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	121, // 206: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	123, // 207: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	125, // 208: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	127, // 209: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	129, // 210: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	97,  // 211: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	131, // 212: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	133, // 213: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	135, // 214: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	137, // 215: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 216: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 217: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 218: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 219: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 220: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	215, // 221: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	216, // 222: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	217, // 223: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	218, // 224: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	219, // 225: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	220, // 226: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	221, // 227: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	222, // 228: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	223, // 229: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	224, // 230: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	225, // 231: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	226, // 232: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	227, // 233: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	228, // 234: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	229, // 235: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	230, // 236: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	231, // 237: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 238: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 239: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 240: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 241: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 242: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 243: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	35,  // 244: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	37,  // 245: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	39,  // 246: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	41,  // 247: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	46,  // 248: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	48,  // 249: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	51,  // 250: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	55,  // 251: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	57,  // 252: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	59,  // 253: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	232, // 254: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	233, // 255: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	43,  // 256: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	145, // 257: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	61,  // 258: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	234, // 259: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	235, // 260: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	63,  // 261: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	65,  // 262: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	67,  // 263: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	69,  // 264: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	71,  // 265: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	73,  // 266: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	75,  // 267: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	77,  // 268: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	236, // 269: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	237, // 270: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	79,  // 271: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	238, // 272: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	33,  // 273: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	239, // 274: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	240, // 275: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	241, // 276: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	242, // 277: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	243, // 278: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	81,  // 279: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	83,  // 280: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	85,  // 281: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	87,  // 282: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	244, // 283: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	89,  // 284: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	91,  // 285: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	245, // 286: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	246, // 287: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	247, // 288: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	248, // 289: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	249, // 290: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	94,  // 291: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	250, // 292: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	251, // 293: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	252, // 294: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	253, // 295: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	254, // 296: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	255, // 297: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	256, // 298: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	257, // 299: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	96,  // 300: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	258, // 301: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	104, // 302: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	106, // 303: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	108, // 304: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	110, // 305: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	112, // 306: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	114, // 307: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	116, // 308: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	118, // 309: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	120, // 310: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	122, // 311: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	124, // 312: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	126, // 313: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	128, // 314: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	130, // 315: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	99,  // 316: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	132, // 317: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	134, // 318: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 319: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	139, // 320: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 321: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 322: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 323: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 324: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 325: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	259, // 326: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	260, // 327: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	261, // 328: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	262, // 329: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	263, // 330: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	264, // 331: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	265, // 332: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	102, // 333: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	266, // 334: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	267, // 335: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	268, // 336: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	269, // 337: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	270, // 338: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	271, // 339: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	272, // 340: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	273, // 341: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	274, // 342: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	238, // [238:343] is the sub-list for method output_type
-	133, // [133:238] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
+	167, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
+	168, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
+	169, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	149, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	163, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	170, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	150, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
+	170, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
+	60,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
+	171, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	172, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	173, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	174, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	52,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	175, // 57: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	173, // 58: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	173, // 59: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	55,  // 60: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	176, // 61: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	177, // 62: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	30,  // 63: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 64: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	54,  // 65: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	54,  // 66: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	172, // 67: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	173, // 68: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	174, // 69: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	52,  // 70: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	178, // 71: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 72: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 73: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	179, // 74: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	179, // 75: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	180, // 76: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 77: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 78: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	181, // 79: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	182, // 80: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	181, // 81: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	182, // 82: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	180, // 83: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	180, // 84: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 85: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 86: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	181, // 87: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	182, // 88: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	181, // 89: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	182, // 90: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	180, // 91: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	174, // 92: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	183, // 93: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	184, // 94: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	173, // 95: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 96: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 97: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	94,  // 98: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	54,  // 99: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	94,  // 100: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	100, // 101: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	102, // 102: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	151, // 103: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	185, // 104: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	186, // 105: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	103, // 106: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	187, // 107: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	188, // 108: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	103, // 109: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 110: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	185, // 111: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	185, // 112: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	103, // 113: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	103, // 114: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	103, // 115: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	186, // 116: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	163, // 117: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	152, // 118: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	189, // 119: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 120: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	189, // 121: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	189, // 122: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	0,   // 123: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	140, // 124: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	142, // 125: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	143, // 126: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	145, // 127: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	64,  // 128: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	146, // 129: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 130: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	60,  // 131: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	62,  // 132: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	190, // 133: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	180, // 134: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	148, // 135: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 136: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 137: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 138: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 139: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 140: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 141: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 142: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 143: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 144: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 145: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 146: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 147: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 148: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	56,  // 149: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	58,  // 150: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	60,  // 151: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	191, // 152: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	192, // 153: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 154: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	144, // 155: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	62,  // 156: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	193, // 157: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	194, // 158: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	64,  // 159: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	66,  // 160: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	68,  // 161: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	70,  // 162: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	72,  // 163: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	74,  // 164: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	76,  // 165: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	78,  // 166: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	195, // 167: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	196, // 168: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	80,  // 169: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	197, // 170: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 171: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	198, // 172: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	199, // 173: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	200, // 174: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	201, // 175: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	202, // 176: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	203, // 177: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 178: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	204, // 179: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	205, // 180: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	206, // 181: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	207, // 182: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	82,  // 183: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	84,  // 184: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	86,  // 185: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	88,  // 186: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	208, // 187: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	90,  // 188: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	92,  // 189: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	209, // 190: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	210, // 191: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	211, // 192: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	212, // 193: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	213, // 194: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	95,  // 195: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	214, // 196: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	215, // 197: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	216, // 198: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	217, // 199: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	218, // 200: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	219, // 201: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	220, // 202: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	221, // 203: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	97,  // 204: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	222, // 205: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	105, // 206: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	107, // 207: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	109, // 208: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	111, // 209: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	113, // 210: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	115, // 211: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	117, // 212: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	119, // 213: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	121, // 214: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	123, // 215: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	125, // 216: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	127, // 217: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	129, // 218: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	131, // 219: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	99,  // 220: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	133, // 221: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	135, // 222: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	137, // 223: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	139, // 224: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 225: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 226: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 227: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 228: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 229: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	223, // 230: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	224, // 231: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	225, // 232: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	226, // 233: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	227, // 234: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	228, // 235: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	229, // 236: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	230, // 237: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	231, // 238: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	232, // 239: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	233, // 240: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	234, // 241: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	235, // 242: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	236, // 243: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	237, // 244: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	238, // 245: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	239, // 246: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 247: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 248: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 249: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 250: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 251: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 252: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 253: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 254: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 255: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 256: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 257: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 258: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	53,  // 259: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	57,  // 260: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	59,  // 261: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	61,  // 262: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	240, // 263: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	241, // 264: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 265: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	147, // 266: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	63,  // 267: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	242, // 268: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	243, // 269: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	65,  // 270: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	67,  // 271: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	69,  // 272: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	71,  // 273: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	73,  // 274: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	75,  // 275: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	77,  // 276: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	79,  // 277: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	244, // 278: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	245, // 279: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	81,  // 280: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	246, // 281: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 282: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	247, // 283: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	248, // 284: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	249, // 285: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	250, // 286: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	251, // 287: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	252, // 288: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 289: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	253, // 290: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	254, // 291: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	255, // 292: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	256, // 293: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	83,  // 294: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	85,  // 295: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	87,  // 296: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	89,  // 297: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	257, // 298: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	91,  // 299: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	93,  // 300: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	258, // 301: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	259, // 302: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	260, // 303: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	261, // 304: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	262, // 305: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	96,  // 306: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	263, // 307: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	264, // 308: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	265, // 309: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	266, // 310: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	267, // 311: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	268, // 312: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	269, // 313: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	270, // 314: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	98,  // 315: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	271, // 316: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	106, // 317: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	108, // 318: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	110, // 319: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	112, // 320: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	114, // 321: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	116, // 322: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	118, // 323: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	120, // 324: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	122, // 325: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	124, // 326: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	126, // 327: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	128, // 328: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	130, // 329: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	132, // 330: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	101, // 331: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	134, // 332: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	136, // 333: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	138, // 334: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	141, // 335: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 336: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 337: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 338: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 339: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 340: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	272, // 341: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	273, // 342: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	274, // 343: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	275, // 344: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	276, // 345: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	277, // 346: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	278, // 347: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	104, // 348: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	279, // 349: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	280, // 350: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	281, // 351: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	282, // 352: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	283, // 353: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	284, // 354: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	285, // 355: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	286, // 356: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	287, // 357: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	247, // [247:358] is the sub-list for method output_type
+	136, // [136:247] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -10820,6 +10973,7 @@ func file_skep_control_v1_control_proto_init() {
 	}
 	file_skep_control_v1_balance_proto_init()
 	file_skep_control_v1_canary_proto_init()
+	file_skep_control_v1_cluster_volume_proto_init()
 	file_skep_control_v1_copy_proto_init()
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
@@ -10837,9 +10991,9 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_team_proto_init()
 	file_skep_control_v1_top_proto_init()
 	file_skep_control_v1_volume_proto_init()
-	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[95].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[141].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[97].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[143].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -10852,7 +11006,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   149,
+			NumMessages:   151,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

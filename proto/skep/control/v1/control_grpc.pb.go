@@ -68,6 +68,12 @@ const (
 	Control_MoveVolume_FullMethodName              = "/skep.control.v1.Control/MoveVolume"
 	Control_ReplaceVolumes_FullMethodName          = "/skep.control.v1.Control/ReplaceVolumes"
 	Control_UnpinVolume_FullMethodName             = "/skep.control.v1.Control/UnpinVolume"
+	Control_CreateClusterVolume_FullMethodName     = "/skep.control.v1.Control/CreateClusterVolume"
+	Control_ListClusterVolumes_FullMethodName      = "/skep.control.v1.Control/ListClusterVolumes"
+	Control_GetClusterVolume_FullMethodName        = "/skep.control.v1.Control/GetClusterVolume"
+	Control_UpdateClusterVolume_FullMethodName     = "/skep.control.v1.Control/UpdateClusterVolume"
+	Control_RemoveClusterVolume_FullMethodName     = "/skep.control.v1.Control/RemoveClusterVolume"
+	Control_DetachClusterVolume_FullMethodName     = "/skep.control.v1.Control/DetachClusterVolume"
 	Control_CreateConfig_FullMethodName            = "/skep.control.v1.Control/CreateConfig"
 	Control_ListConfigs_FullMethodName             = "/skep.control.v1.Control/ListConfigs"
 	Control_GetConfig_FullMethodName               = "/skep.control.v1.Control/GetConfig"
@@ -212,6 +218,18 @@ type ControlClient interface {
 	ReplaceVolumes(ctx context.Context, in *ReplaceVolumesRequest, opts ...grpc.CallOption) (*ReplaceVolumesResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(ctx context.Context, in *UnpinVolumeRequest, opts ...grpc.CallOption) (*UnpinVolumeResponse, error)
+	// Stores a cluster volume. The leader then calls its driver. The methods above neither list nor remove cluster volumes.
+	CreateClusterVolume(ctx context.Context, in *CreateClusterVolumeRequest, opts ...grpc.CallOption) (*CreateClusterVolumeResponse, error)
+	// Returns the cluster volumes.
+	ListClusterVolumes(ctx context.Context, in *ListClusterVolumesRequest, opts ...grpc.CallOption) (*ListClusterVolumesResponse, error)
+	// Returns one cluster volume.
+	GetClusterVolume(ctx context.Context, in *GetClusterVolumeRequest, opts ...grpc.CallOption) (*GetClusterVolumeResponse, error)
+	// Changes a cluster volume. The leader then lets the driver grow it, if necessary.
+	UpdateClusterVolume(ctx context.Context, in *UpdateClusterVolumeRequest, opts ...grpc.CallOption) (*UpdateClusterVolumeResponse, error)
+	// Begins to delete a cluster volume that no service mounts, with its data. The record stays until the driver has confirmed that.
+	RemoveClusterVolume(ctx context.Context, in *RemoveClusterVolumeRequest, opts ...grpc.CallOption) (*RemoveClusterVolumeResponse, error)
+	// Lets a cluster volume leave lost nodes.
+	DetachClusterVolume(ctx context.Context, in *DetachClusterVolumeRequest, opts ...grpc.CallOption) (*DetachClusterVolumeResponse, error)
 	// Creates a config. It is like a secret, but users can read its data.
 	CreateConfig(ctx context.Context, in *CreateConfigRequest, opts ...grpc.CallOption) (*CreateConfigResponse, error)
 	// Returns the configs without their data.
@@ -753,6 +771,66 @@ func (c *controlClient) UnpinVolume(ctx context.Context, in *UnpinVolumeRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UnpinVolumeResponse)
 	err := c.cc.Invoke(ctx, Control_UnpinVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CreateClusterVolume(ctx context.Context, in *CreateClusterVolumeRequest, opts ...grpc.CallOption) (*CreateClusterVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateClusterVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_CreateClusterVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ListClusterVolumes(ctx context.Context, in *ListClusterVolumesRequest, opts ...grpc.CallOption) (*ListClusterVolumesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListClusterVolumesResponse)
+	err := c.cc.Invoke(ctx, Control_ListClusterVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) GetClusterVolume(ctx context.Context, in *GetClusterVolumeRequest, opts ...grpc.CallOption) (*GetClusterVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetClusterVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_GetClusterVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) UpdateClusterVolume(ctx context.Context, in *UpdateClusterVolumeRequest, opts ...grpc.CallOption) (*UpdateClusterVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateClusterVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_UpdateClusterVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RemoveClusterVolume(ctx context.Context, in *RemoveClusterVolumeRequest, opts ...grpc.CallOption) (*RemoveClusterVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveClusterVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_RemoveClusterVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) DetachClusterVolume(ctx context.Context, in *DetachClusterVolumeRequest, opts ...grpc.CallOption) (*DetachClusterVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DetachClusterVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_DetachClusterVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1561,6 +1639,18 @@ type ControlServer interface {
 	ReplaceVolumes(context.Context, *ReplaceVolumesRequest) (*ReplaceVolumesResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error)
+	// Stores a cluster volume. The leader then calls its driver. The methods above neither list nor remove cluster volumes.
+	CreateClusterVolume(context.Context, *CreateClusterVolumeRequest) (*CreateClusterVolumeResponse, error)
+	// Returns the cluster volumes.
+	ListClusterVolumes(context.Context, *ListClusterVolumesRequest) (*ListClusterVolumesResponse, error)
+	// Returns one cluster volume.
+	GetClusterVolume(context.Context, *GetClusterVolumeRequest) (*GetClusterVolumeResponse, error)
+	// Changes a cluster volume. The leader then lets the driver grow it, if necessary.
+	UpdateClusterVolume(context.Context, *UpdateClusterVolumeRequest) (*UpdateClusterVolumeResponse, error)
+	// Begins to delete a cluster volume that no service mounts, with its data. The record stays until the driver has confirmed that.
+	RemoveClusterVolume(context.Context, *RemoveClusterVolumeRequest) (*RemoveClusterVolumeResponse, error)
+	// Lets a cluster volume leave lost nodes.
+	DetachClusterVolume(context.Context, *DetachClusterVolumeRequest) (*DetachClusterVolumeResponse, error)
 	// Creates a config. It is like a secret, but users can read its data.
 	CreateConfig(context.Context, *CreateConfigRequest) (*CreateConfigResponse, error)
 	// Returns the configs without their data.
@@ -1820,6 +1910,24 @@ func (UnimplementedControlServer) ReplaceVolumes(context.Context, *ReplaceVolume
 }
 func (UnimplementedControlServer) UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnpinVolume not implemented")
+}
+func (UnimplementedControlServer) CreateClusterVolume(context.Context, *CreateClusterVolumeRequest) (*CreateClusterVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateClusterVolume not implemented")
+}
+func (UnimplementedControlServer) ListClusterVolumes(context.Context, *ListClusterVolumesRequest) (*ListClusterVolumesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListClusterVolumes not implemented")
+}
+func (UnimplementedControlServer) GetClusterVolume(context.Context, *GetClusterVolumeRequest) (*GetClusterVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetClusterVolume not implemented")
+}
+func (UnimplementedControlServer) UpdateClusterVolume(context.Context, *UpdateClusterVolumeRequest) (*UpdateClusterVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateClusterVolume not implemented")
+}
+func (UnimplementedControlServer) RemoveClusterVolume(context.Context, *RemoveClusterVolumeRequest) (*RemoveClusterVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveClusterVolume not implemented")
+}
+func (UnimplementedControlServer) DetachClusterVolume(context.Context, *DetachClusterVolumeRequest) (*DetachClusterVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DetachClusterVolume not implemented")
 }
 func (UnimplementedControlServer) CreateConfig(context.Context, *CreateConfigRequest) (*CreateConfigResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateConfig not implemented")
@@ -2768,6 +2876,114 @@ func _Control_UnpinVolume_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).UnpinVolume(ctx, req.(*UnpinVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CreateClusterVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateClusterVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CreateClusterVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CreateClusterVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CreateClusterVolume(ctx, req.(*CreateClusterVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ListClusterVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListClusterVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ListClusterVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ListClusterVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ListClusterVolumes(ctx, req.(*ListClusterVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_GetClusterVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetClusterVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetClusterVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetClusterVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetClusterVolume(ctx, req.(*GetClusterVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_UpdateClusterVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateClusterVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).UpdateClusterVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_UpdateClusterVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).UpdateClusterVolume(ctx, req.(*UpdateClusterVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RemoveClusterVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveClusterVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RemoveClusterVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RemoveClusterVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RemoveClusterVolume(ctx, req.(*RemoveClusterVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_DetachClusterVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DetachClusterVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).DetachClusterVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_DetachClusterVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).DetachClusterVolume(ctx, req.(*DetachClusterVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3994,6 +4210,30 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UnpinVolume",
 			Handler:    _Control_UnpinVolume_Handler,
+		},
+		{
+			MethodName: "CreateClusterVolume",
+			Handler:    _Control_CreateClusterVolume_Handler,
+		},
+		{
+			MethodName: "ListClusterVolumes",
+			Handler:    _Control_ListClusterVolumes_Handler,
+		},
+		{
+			MethodName: "GetClusterVolume",
+			Handler:    _Control_GetClusterVolume_Handler,
+		},
+		{
+			MethodName: "UpdateClusterVolume",
+			Handler:    _Control_UpdateClusterVolume_Handler,
+		},
+		{
+			MethodName: "RemoveClusterVolume",
+			Handler:    _Control_RemoveClusterVolume_Handler,
+		},
+		{
+			MethodName: "DetachClusterVolume",
+			Handler:    _Control_DetachClusterVolume_Handler,
 		},
 		{
 			MethodName: "CreateConfig",

@@ -73,6 +73,8 @@ const (
 	StreamKind_STREAM_KIND_RENAME_VOLUME StreamKind = 20
 	// skep.control.v1.ForwardStart, then ForwardRequest, answered by ForwardResponse.
 	StreamKind_STREAM_KIND_FORWARD StreamKind = 21
+	// CallDriverRequest, answered by one CallDriverResponse.
+	StreamKind_STREAM_KIND_CALL_DRIVER StreamKind = 22
 )
 
 // Enum value maps for StreamKind.
@@ -100,6 +102,7 @@ var (
 		19: "STREAM_KIND_PROBE_ADDRESS",
 		20: "STREAM_KIND_RENAME_VOLUME",
 		21: "STREAM_KIND_FORWARD",
+		22: "STREAM_KIND_CALL_DRIVER",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":       0,
@@ -124,6 +127,7 @@ var (
 		"STREAM_KIND_PROBE_ADDRESS":     19,
 		"STREAM_KIND_RENAME_VOLUME":     20,
 		"STREAM_KIND_FORWARD":           21,
+		"STREAM_KIND_CALL_DRIVER":       22,
 	}
 )
 
@@ -1332,9 +1336,11 @@ type Assignments struct {
 	// Secrets and configs that tasks in this message need and that this session has not sent.
 	// The agent keeps them in memory only, until they are in drop_objects or missing in a
 	// complete set. Sent only to agents with feature level 2 or higher.
-	Files         []*FileData `protobuf:"bytes,10,rep,name=files,proto3" json:"files,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Files []*FileData `protobuf:"bytes,10,rep,name=files,proto3" json:"files,omitempty"`
+	// Absent: no change, or with complete, the node has no attachment. Sent only to agents with feature level 5 or higher.
+	VolumeAttachments *AssignedAttachments `protobuf:"bytes,11,opt,name=volume_attachments,json=volumeAttachments,proto3" json:"volume_attachments,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Assignments) Reset() {
@@ -1433,6 +1439,13 @@ func (x *Assignments) GetNetworks() *NetworkState {
 func (x *Assignments) GetFiles() []*FileData {
 	if x != nil {
 		return x.Files
+	}
+	return nil
+}
+
+func (x *Assignments) GetVolumeAttachments() *AssignedAttachments {
+	if x != nil {
+		return x.VolumeAttachments
 	}
 	return nil
 }
@@ -2235,9 +2248,11 @@ type Assignment struct {
 	// The manager sends the assignment again when they change. Absent: the service has no team.
 	Team *v1.TeamSpec `protobuf:"bytes,9,opt,name=team,proto3" json:"team,omitempty"`
 	// Grace period of the service's target revision in nanoseconds, if the task must stop and its own is shorter.
-	StopGrace     int64 `protobuf:"varint,10,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StopGrace int64 `protobuf:"varint,10,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
+	// Ids of the cluster volumes of the task, by name.
+	ClusterVolumes map[string][]byte `protobuf:"bytes,11,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -2338,6 +2353,13 @@ func (x *Assignment) GetStopGrace() int64 {
 		return x.StopGrace
 	}
 	return 0
+}
+
+func (x *Assignment) GetClusterVolumes() map[string][]byte {
+	if x != nil {
+		return x.ClusterVolumes
+	}
+	return nil
 }
 
 // Template is one revision of a service, with the data of the service that the agent
@@ -2913,7 +2935,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1askep/dispatch/v1/csi.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -3004,7 +3026,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x0fREASON_STOPPING\x10\x01\x12\x13\n" +
 	"\x0fREASON_REPLACED\x10\x02\x12\x12\n" +
 	"\x0eREASON_REVOKED\x10\x03\x12\x11\n" +
-	"\rREASON_BEHIND\x10\x04\"\xa3\x03\n" +
+	"\rREASON_BEHIND\x10\x04\"\xf9\x03\n" +
 	"\vAssignments\x12\x18\n" +
 	"\ahistory\x18\x01 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -3016,7 +3038,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\fdrop_objects\x18\b \x03(\v2\x1b.skep.dispatch.v1.ObjectRefR\vdropObjects\x12:\n" +
 	"\bnetworks\x18\t \x01(\v2\x1e.skep.dispatch.v1.NetworkStateR\bnetworks\x120\n" +
 	"\x05files\x18\n" +
-	" \x03(\v2\x1a.skep.dispatch.v1.FileDataR\x05files\".\n" +
+	" \x03(\v2\x1a.skep.dispatch.v1.FileDataR\x05files\x12T\n" +
+	"\x12volume_attachments\x18\v \x01(\v2%.skep.dispatch.v1.AssignedAttachmentsR\x11volumeAttachments\".\n" +
 	"\bFileData\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\xaf\x03\n" +
@@ -3084,7 +3107,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\xf0\x02\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\x8e\x04\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3098,7 +3121,11 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x04team\x18\t \x01(\v2\x17.skep.model.v1.TeamSpecR\x04team\x12\x1d\n" +
 	"\n" +
 	"stop_grace\x18\n" +
-	" \x01(\x03R\tstopGrace\"\xc4\x03\n" +
+	" \x01(\x03R\tstopGrace\x12Y\n" +
+	"\x0fcluster_volumes\x18\v \x03(\v20.skep.dispatch.v1.Assignment.ClusterVolumesEntryR\x0eclusterVolumes\x1aA\n" +
+	"\x13ClusterVolumesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x03\n" +
 	"\bTemplate\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -3150,7 +3177,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x82\x05\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x9f\x05\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3175,7 +3202,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x18STREAM_KIND_MEASURE_DISK\x10\x12\x12\x1d\n" +
 	"\x19STREAM_KIND_PROBE_ADDRESS\x10\x13\x12\x1d\n" +
 	"\x19STREAM_KIND_RENAME_VOLUME\x10\x14\x12\x17\n" +
-	"\x13STREAM_KIND_FORWARD\x10\x15*\x8b\x02\n" +
+	"\x13STREAM_KIND_FORWARD\x10\x15\x12\x1b\n" +
+	"\x17STREAM_KIND_CALL_DRIVER\x10\x16*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3212,7 +3240,7 @@ func file_skep_dispatch_v1_dispatch_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_dispatch_v1_dispatch_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(StreamKind)(0),              // 0: skep.dispatch.v1.StreamKind
 	(ObjectKind)(0),              // 1: skep.dispatch.v1.ObjectKind
@@ -3246,108 +3274,112 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*NodeReports)(nil),          // 29: skep.dispatch.v1.NodeReports
 	(*RelayResponse)(nil),        // 30: skep.dispatch.v1.RelayResponse
 	(*HeartbeatAck)(nil),         // 31: skep.dispatch.v1.HeartbeatAck
-	nil,                          // 32: skep.dispatch.v1.Template.ServiceLabelsEntry
-	(*v1.NodeDescription)(nil),   // 33: skep.model.v1.NodeDescription
-	(v1.Farewell)(0),             // 34: skep.model.v1.Farewell
-	(*v1.NodeCondition)(nil),     // 35: skep.model.v1.NodeCondition
-	(*v1.UnresponsiveTask)(nil),  // 36: skep.model.v1.UnresponsiveTask
-	(*v11.Hello)(nil),            // 37: skep.rpc.v1.Hello
-	(*v1.TaskStatus)(nil),        // 38: skep.model.v1.TaskStatus
-	(*v12.ManagerList)(nil),      // 39: skep.ca.v1.ManagerList
-	(*ExclusiveLease)(nil),       // 40: skep.dispatch.v1.ExclusiveLease
-	(v1.Role)(0),                 // 41: skep.model.v1.Role
-	(*WitnessState)(nil),         // 42: skep.dispatch.v1.WitnessState
-	(*v1.TrustBundle)(nil),       // 43: skep.model.v1.TrustBundle
-	(*NetworkTeam)(nil),          // 44: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 45: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 46: skep.model.v1.DataPathEncryption
-	(*FloatingAddress)(nil),      // 47: skep.dispatch.v1.FloatingAddress
-	(*v1.Attachment)(nil),        // 48: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 49: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 50: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 51: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 52: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 53: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 54: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 55: skep.model.v1.RegistryAuth
-	(*v1.OneOff)(nil),            // 56: skep.model.v1.OneOff
+	nil,                          // 32: skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	nil,                          // 33: skep.dispatch.v1.Template.ServiceLabelsEntry
+	(*v1.NodeDescription)(nil),   // 34: skep.model.v1.NodeDescription
+	(v1.Farewell)(0),             // 35: skep.model.v1.Farewell
+	(*v1.NodeCondition)(nil),     // 36: skep.model.v1.NodeCondition
+	(*v1.UnresponsiveTask)(nil),  // 37: skep.model.v1.UnresponsiveTask
+	(*v11.Hello)(nil),            // 38: skep.rpc.v1.Hello
+	(*v1.TaskStatus)(nil),        // 39: skep.model.v1.TaskStatus
+	(*v12.ManagerList)(nil),      // 40: skep.ca.v1.ManagerList
+	(*ExclusiveLease)(nil),       // 41: skep.dispatch.v1.ExclusiveLease
+	(v1.Role)(0),                 // 42: skep.model.v1.Role
+	(*WitnessState)(nil),         // 43: skep.dispatch.v1.WitnessState
+	(*v1.TrustBundle)(nil),       // 44: skep.model.v1.TrustBundle
+	(*AssignedAttachments)(nil),  // 45: skep.dispatch.v1.AssignedAttachments
+	(*NetworkTeam)(nil),          // 46: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 47: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 48: skep.model.v1.DataPathEncryption
+	(*FloatingAddress)(nil),      // 49: skep.dispatch.v1.FloatingAddress
+	(*v1.Attachment)(nil),        // 50: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 51: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 52: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 53: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 54: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 55: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 56: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 57: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 58: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
 	9,  // 1: skep.dispatch.v1.SessionRequest.open:type_name -> skep.dispatch.v1.Open
 	10, // 2: skep.dispatch.v1.SessionRequest.reports:type_name -> skep.dispatch.v1.Reports
-	33, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
-	34, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
+	34, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
+	35, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
 	8,  // 5: skep.dispatch.v1.SessionRequest.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	35, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
-	36, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	37, // 8: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
+	36, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
+	37, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	38, // 8: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
 	11, // 9: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
-	38, // 10: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
+	39, // 10: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
 	13, // 11: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
 	16, // 12: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
-	39, // 13: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
+	40, // 13: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
 	14, // 14: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
 	15, // 15: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
 	16, // 16: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
 	3,  // 17: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	40, // 18: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	37, // 19: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
-	41, // 20: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
-	42, // 21: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	43, // 22: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	41, // 18: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	38, // 19: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
+	42, // 20: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
+	43, // 21: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
+	44, // 22: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
 	2,  // 23: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
 	25, // 24: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
 	26, // 25: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
 	24, // 26: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
 	18, // 27: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
 	17, // 28: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	19, // 29: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	20, // 30: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	21, // 31: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	22, // 32: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	23, // 33: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	44, // 34: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	45, // 35: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	46, // 36: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	47, // 37: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
-	48, // 38: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	49, // 39: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	48, // 40: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	50, // 41: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	49, // 42: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 43: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	51, // 44: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	52, // 45: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	53, // 46: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	32, // 47: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	54, // 48: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	55, // 49: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	56, // 50: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	37, // 51: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 52: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 53: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 54: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 55: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 56: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 57: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	37, // 58: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 59: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 60: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	40, // 61: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 62: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 63: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 64: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 65: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 66: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 67: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 68: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 69: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	66, // [66:70] is the sub-list for method output_type
-	62, // [62:66] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	45, // 29: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
+	19, // 30: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	20, // 31: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	21, // 32: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	22, // 33: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	23, // 34: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	46, // 35: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	47, // 36: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	48, // 37: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	49, // 38: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
+	50, // 39: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	51, // 40: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	50, // 41: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	52, // 42: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	51, // 43: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 44: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	53, // 45: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	54, // 46: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	55, // 47: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	32, // 48: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	33, // 49: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	56, // 50: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	57, // 51: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	58, // 52: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	38, // 53: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 54: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 55: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	35, // 56: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	34, // 57: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 58: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 59: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	38, // 60: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 61: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 62: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	41, // 63: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 64: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 65: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 66: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 67: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 68: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 69: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 70: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 71: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	68, // [68:72] is the sub-list for method output_type
+	64, // [64:68] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3355,6 +3387,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 	if File_skep_dispatch_v1_dispatch_proto != nil {
 		return
 	}
+	file_skep_dispatch_v1_csi_proto_init()
 	file_skep_dispatch_v1_exclusive_proto_init()
 	file_skep_dispatch_v1_floating_proto_init()
 	file_skep_dispatch_v1_team_proto_init()
@@ -3368,7 +3401,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_dispatch_proto_rawDesc), len(file_skep_dispatch_v1_dispatch_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -29,23 +29,24 @@ const (
 type Kind int32
 
 const (
-	Kind_KIND_UNSPECIFIED  Kind = 0
-	Kind_KIND_CLUSTER      Kind = 1
-	Kind_KIND_NODE         Kind = 2
-	Kind_KIND_MEMBER       Kind = 3
-	Kind_KIND_SERVICE      Kind = 4
-	Kind_KIND_REVISION     Kind = 5
-	Kind_KIND_TASK         Kind = 6
-	Kind_KIND_CLAIM        Kind = 7
-	Kind_KIND_USER         Kind = 8
-	Kind_KIND_TOKEN        Kind = 9
-	Kind_KIND_NETWORK      Kind = 10
-	Kind_KIND_SECRET       Kind = 11
-	Kind_KIND_CONFIG       Kind = 12
-	Kind_KIND_VOLUME       Kind = 13
-	Kind_KIND_NODE_FAILURE Kind = 14
-	Kind_KIND_TEAM         Kind = 15 // from feature level 4
-	Kind_KIND_ISSUER       Kind = 16 // from feature level 4
+	Kind_KIND_UNSPECIFIED    Kind = 0
+	Kind_KIND_CLUSTER        Kind = 1
+	Kind_KIND_NODE           Kind = 2
+	Kind_KIND_MEMBER         Kind = 3
+	Kind_KIND_SERVICE        Kind = 4
+	Kind_KIND_REVISION       Kind = 5
+	Kind_KIND_TASK           Kind = 6
+	Kind_KIND_CLAIM          Kind = 7
+	Kind_KIND_USER           Kind = 8
+	Kind_KIND_TOKEN          Kind = 9
+	Kind_KIND_NETWORK        Kind = 10
+	Kind_KIND_SECRET         Kind = 11
+	Kind_KIND_CONFIG         Kind = 12
+	Kind_KIND_VOLUME         Kind = 13
+	Kind_KIND_NODE_FAILURE   Kind = 14
+	Kind_KIND_TEAM           Kind = 15 // from feature level 4
+	Kind_KIND_ISSUER         Kind = 16 // from feature level 4
+	Kind_KIND_CLUSTER_VOLUME Kind = 17 // from feature level 5
 	// Not an object in the state: watches use this kind for an Event.
 	Kind_KIND_NOTE Kind = 30
 	// Not an object in the state: watches use this kind for new records in the audit trail.
@@ -72,29 +73,31 @@ var (
 		14: "KIND_NODE_FAILURE",
 		15: "KIND_TEAM",
 		16: "KIND_ISSUER",
+		17: "KIND_CLUSTER_VOLUME",
 		30: "KIND_NOTE",
 		31: "KIND_AUDIT",
 	}
 	Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED":  0,
-		"KIND_CLUSTER":      1,
-		"KIND_NODE":         2,
-		"KIND_MEMBER":       3,
-		"KIND_SERVICE":      4,
-		"KIND_REVISION":     5,
-		"KIND_TASK":         6,
-		"KIND_CLAIM":        7,
-		"KIND_USER":         8,
-		"KIND_TOKEN":        9,
-		"KIND_NETWORK":      10,
-		"KIND_SECRET":       11,
-		"KIND_CONFIG":       12,
-		"KIND_VOLUME":       13,
-		"KIND_NODE_FAILURE": 14,
-		"KIND_TEAM":         15,
-		"KIND_ISSUER":       16,
-		"KIND_NOTE":         30,
-		"KIND_AUDIT":        31,
+		"KIND_UNSPECIFIED":    0,
+		"KIND_CLUSTER":        1,
+		"KIND_NODE":           2,
+		"KIND_MEMBER":         3,
+		"KIND_SERVICE":        4,
+		"KIND_REVISION":       5,
+		"KIND_TASK":           6,
+		"KIND_CLAIM":          7,
+		"KIND_USER":           8,
+		"KIND_TOKEN":          9,
+		"KIND_NETWORK":        10,
+		"KIND_SECRET":         11,
+		"KIND_CONFIG":         12,
+		"KIND_VOLUME":         13,
+		"KIND_NODE_FAILURE":   14,
+		"KIND_TEAM":           15,
+		"KIND_ISSUER":         16,
+		"KIND_CLUSTER_VOLUME": 17,
+		"KIND_NOTE":           30,
+		"KIND_AUDIT":          31,
 	}
 )
 
@@ -1043,9 +1046,11 @@ type TaskUpdate struct {
 	// feature level 4.
 	TakesOver bool `protobuf:"varint,9,opt,name=takes_over,json=takesOver,proto3" json:"takes_over,omitempty"`
 	// Sets that field of Task, together with a new desired state. From feature level 4.
-	Interrupted   bool `protobuf:"varint,10,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interrupted bool `protobuf:"varint,10,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// As in TaskCreate.
+	ClusterVolumes [][]byte `protobuf:"bytes,11,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TaskUpdate) Reset() {
@@ -1148,6 +1153,13 @@ func (x *TaskUpdate) GetInterrupted() bool {
 	return false
 }
 
+func (x *TaskUpdate) GetClusterVolumes() [][]byte {
+	if x != nil {
+		return x.ClusterVolumes
+	}
+	return nil
+}
+
 // TaskCreate creates a task of the service. The planner generates its id.
 type TaskCreate struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1174,11 +1186,13 @@ type TaskCreate struct {
 	// one of this run has completed in the slot. From feature level 2.
 	Run uint64 `protobuf:"varint,9,opt,name=run,proto3" json:"run,omitempty"`
 	// As in Task. A held task gets the desired state READY. From feature level 4.
-	Role          v1.TaskRole    `protobuf:"varint,10,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
-	Memory        *v1.SlotMemory `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
-	Interrupted   bool           `protobuf:"varint,12,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Role        v1.TaskRole    `protobuf:"varint,10,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
+	Memory      *v1.SlotMemory `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
+	Interrupted bool           `protobuf:"varint,12,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Ids of the cluster volumes of the task, if it gets a node. From feature level 5.
+	ClusterVolumes [][]byte `protobuf:"bytes,13,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TaskCreate) Reset() {
@@ -1295,6 +1309,13 @@ func (x *TaskCreate) GetInterrupted() bool {
 	return false
 }
 
+func (x *TaskCreate) GetClusterVolumes() [][]byte {
+	if x != nil {
+		return x.ClusterVolumes
+	}
+	return nil
+}
+
 // Expect is a condition of a unit: the object must have this version. For a task, the
 // version is its decided_index.
 type Expect struct {
@@ -1393,6 +1414,7 @@ type Operation struct {
 	//	*Operation_PutIssuer
 	//	*Operation_Event
 	//	*Operation_LeaseEnded
+	//	*Operation_PutClusterVolume
 	Op            isOperation_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1678,6 +1700,15 @@ func (x *Operation) GetLeaseEnded() *LeaseEnded {
 	return nil
 }
 
+func (x *Operation) GetPutClusterVolume() *v1.ClusterVolume {
+	if x != nil {
+		if x, ok := x.Op.(*Operation_PutClusterVolume); ok {
+			return x.PutClusterVolume
+		}
+	}
+	return nil
+}
+
 type isOperation_Op interface {
 	isOperation_Op()
 }
@@ -1793,6 +1824,11 @@ type Operation_LeaseEnded struct {
 	LeaseEnded *LeaseEnded `protobuf:"bytes,31,opt,name=lease_ended,json=leaseEnded,proto3,oneof"`
 }
 
+type Operation_PutClusterVolume struct {
+	// From feature level 5.
+	PutClusterVolume *v1.ClusterVolume `protobuf:"bytes,26,opt,name=put_cluster_volume,json=putClusterVolume,proto3,oneof"`
+}
+
 func (*Operation_PutCluster) isOperation_Op() {}
 
 func (*Operation_PutNode) isOperation_Op() {}
@@ -1846,6 +1882,8 @@ func (*Operation_PutIssuer) isOperation_Op() {}
 func (*Operation_Event) isOperation_Op() {}
 
 func (*Operation_LeaseEnded) isOperation_Op() {}
+
+func (*Operation_PutClusterVolume) isOperation_Op() {}
 
 // RaiseFeatureLevel raises the cluster's feature level. From this entry on, managers
 // apply entries by the rules of the new level. It is a separate operation because
@@ -2558,6 +2596,7 @@ type Record struct {
 	//	*Record_NodeFailure
 	//	*Record_Team
 	//	*Record_Issuer
+	//	*Record_ClusterVolume
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2780,6 +2819,15 @@ func (x *Record) GetIssuer() *v1.Issuer {
 	return nil
 }
 
+func (x *Record) GetClusterVolume() *v1.ClusterVolume {
+	if x != nil {
+		if x, ok := x.Record.(*Record_ClusterVolume); ok {
+			return x.ClusterVolume
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -2865,6 +2913,10 @@ type Record_Issuer struct {
 	Issuer *v1.Issuer `protobuf:"bytes,20,opt,name=issuer,proto3,oneof"`
 }
 
+type Record_ClusterVolume struct {
+	ClusterVolume *v1.ClusterVolume `protobuf:"bytes,21,opt,name=cluster_volume,json=clusterVolume,proto3,oneof"`
+}
+
 func (*Record_Header) isRecord_Record() {}
 
 func (*Record_Cluster) isRecord_Record() {}
@@ -2904,6 +2956,8 @@ func (*Record_NodeFailure) isRecord_Record() {}
 func (*Record_Team) isRecord_Record() {}
 
 func (*Record_Issuer) isRecord_Record() {}
+
+func (*Record_ClusterVolume) isRecord_Record() {}
 
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
@@ -3524,7 +3578,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\"skep/model/v1/cluster_volume.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3592,7 +3646,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"n\n" +
 	"\bSlotPlan\x121\n" +
 	"\aupdates\x18\x01 \x03(\v2\x17.skep.log.v1.TaskUpdateR\aupdates\x12/\n" +
-	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xf1\x02\n" +
+	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\x9a\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3606,8 +3660,9 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"takes_over\x18\t \x01(\bR\ttakesOver\x12 \n" +
 	"\vinterrupted\x18\n" +
-	" \x01(\bR\vinterruptedB\t\n" +
-	"\a_reason\"\xa0\x03\n" +
+	" \x01(\bR\vinterrupted\x12'\n" +
+	"\x0fcluster_volumes\x18\v \x03(\fR\x0eclusterVolumesB\t\n" +
+	"\a_reason\"\xc9\x03\n" +
 	"\n" +
 	"TaskCreate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x1a\n" +
@@ -3623,11 +3678,12 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x04role\x18\n" +
 	" \x01(\x0e2\x17.skep.model.v1.TaskRoleR\x04role\x121\n" +
 	"\x06memory\x18\v \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12 \n" +
-	"\vinterrupted\x18\f \x01(\bR\vinterrupted\"[\n" +
+	"\vinterrupted\x18\f \x01(\bR\vinterrupted\x12'\n" +
+	"\x0fcluster_volumes\x18\r \x03(\fR\x0eclusterVolumes\"[\n" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xf8\v\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xc6\f\n" +
 	"\tOperation\x129\n" +
 	"\vput_cluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\n" +
 	"putCluster\x120\n" +
@@ -3666,7 +3722,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"put_issuer\x18\x19 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\tputIssuer\x12*\n" +
 	"\x05event\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x05event\x12:\n" +
 	"\vlease_ended\x18\x1f \x01(\v2\x17.skep.log.v1.LeaseEndedH\x00R\n" +
-	"leaseEndedB\x04\n" +
+	"leaseEnded\x12L\n" +
+	"\x12put_cluster_volume\x18\x1a \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\x10putClusterVolumeB\x04\n" +
 	"\x02op\")\n" +
 	"\x11RaiseFeatureLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"\v\n" +
@@ -3718,7 +3775,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"attributes\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\b\n" +
 	"\x06Record\x125\n" +
 	"\x06header\x18\x01 \x01(\v2\x1b.skep.log.v1.SnapshotHeaderH\x00R\x06header\x122\n" +
 	"\acluster\x18\x02 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\acluster\x12)\n" +
@@ -3740,7 +3797,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06volume\x18\x11 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\x06volume\x12?\n" +
 	"\fnode_failure\x18\x12 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\vnodeFailure\x12)\n" +
 	"\x04team\x18\x13 \x01(\v2\x13.skep.model.v1.TeamH\x00R\x04team\x12/\n" +
-	"\x06issuer\x18\x14 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\x06issuerB\b\n" +
+	"\x06issuer\x18\x14 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\x06issuer\x12E\n" +
+	"\x0ecluster_volume\x18\x15 \x01(\v2\x1c.skep.model.v1.ClusterVolumeH\x00R\rclusterVolumeB\b\n" +
 	"\x06record\"Y\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x14\n" +
@@ -3786,7 +3844,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\araft_id\x18\x01 \x01(\x04R\x06raftId\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x04R\x04last*\xcc\x02\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last*\xe5\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_CLUSTER\x10\x01\x12\r\n" +
@@ -3807,7 +3865,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\vKIND_VOLUME\x10\r\x12\x15\n" +
 	"\x11KIND_NODE_FAILURE\x10\x0e\x12\r\n" +
 	"\tKIND_TEAM\x10\x0f\x12\x0f\n" +
-	"\vKIND_ISSUER\x10\x10\x12\r\n" +
+	"\vKIND_ISSUER\x10\x10\x12\x17\n" +
+	"\x13KIND_CLUSTER_VOLUME\x10\x11\x12\r\n" +
 	"\tKIND_NOTE\x10\x1e\x12\x0e\n" +
 	"\n" +
 	"KIND_AUDIT\x10\x1fB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
@@ -3886,10 +3945,11 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 	(*v1.Team)(nil),            // 56: skep.model.v1.Team
 	(*v1.Issuer)(nil),          // 57: skep.model.v1.Issuer
 	(*LeaseEnded)(nil),         // 58: skep.log.v1.LeaseEnded
-	(*v1.TaskStatus)(nil),      // 59: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),      // 60: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil), // 61: skep.model.v1.NodeDescription
-	(v1.Role)(0),               // 62: skep.model.v1.Role
+	(*v1.ClusterVolume)(nil),   // 59: skep.model.v1.ClusterVolume
+	(*v1.TaskStatus)(nil),      // 60: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),      // 61: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil), // 62: skep.model.v1.NodeDescription
+	(v1.Role)(0),               // 63: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -3941,43 +4001,45 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	57, // 46: skep.log.v1.Operation.put_issuer:type_name -> skep.model.v1.Issuer
 	26, // 47: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
 	58, // 48: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
-	0,  // 49: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	39, // 50: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	59, // 51: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 52: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
-	39, // 53: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	59, // 54: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	60, // 55: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	61, // 56: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	62, // 57: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 58: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 59: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	44, // 60: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	45, // 61: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	46, // 62: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	47, // 63: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	48, // 64: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	49, // 65: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	50, // 66: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 67: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 68: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	51, // 69: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	52, // 70: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	53, // 71: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 72: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	54, // 73: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 74: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	55, // 75: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	56, // 76: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
-	57, // 77: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
-	40, // 78: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 79: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 80: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	81, // [81:81] is the sub-list for method output_type
-	81, // [81:81] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	59, // 49: skep.log.v1.Operation.put_cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	0,  // 50: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	39, // 51: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	60, // 52: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 53: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
+	39, // 54: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	60, // 55: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	61, // 56: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	62, // 57: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	63, // 58: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 59: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 60: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	44, // 61: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	45, // 62: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	46, // 63: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	47, // 64: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	48, // 65: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	49, // 66: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	50, // 67: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 68: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 69: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	51, // 70: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	52, // 71: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	53, // 72: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 73: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	54, // 74: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	41, // 75: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	55, // 76: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	56, // 77: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
+	57, // 78: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
+	59, // 79: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	40, // 80: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 81: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 82: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	83, // [83:83] is the sub-list for method output_type
+	83, // [83:83] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }
@@ -4016,6 +4078,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_PutIssuer)(nil),
 		(*Operation_Event)(nil),
 		(*Operation_LeaseEnded)(nil),
+		(*Operation_PutClusterVolume)(nil),
 	}
 	file_skep_log_v1_log_proto_msgTypes[18].OneofWrappers = []any{}
 	file_skep_log_v1_log_proto_msgTypes[21].OneofWrappers = []any{}
@@ -4040,6 +4103,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Record_NodeFailure)(nil),
 		(*Record_Team)(nil),
 		(*Record_Issuer)(nil),
+		(*Record_ClusterVolume)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

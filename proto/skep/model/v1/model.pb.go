@@ -1264,6 +1264,8 @@ const (
 	MountType_MOUNT_TYPE_BIND        MountType = 1
 	MountType_MOUNT_TYPE_TMPFS       MountType = 2
 	MountType_MOUNT_TYPE_VOLUME      MountType = 3
+	// The source is the name of a ClusterVolume. From feature level 5.
+	MountType_MOUNT_TYPE_CLUSTER MountType = 4
 )
 
 // Enum value maps for MountType.
@@ -1273,12 +1275,14 @@ var (
 		1: "MOUNT_TYPE_BIND",
 		2: "MOUNT_TYPE_TMPFS",
 		3: "MOUNT_TYPE_VOLUME",
+		4: "MOUNT_TYPE_CLUSTER",
 	}
 	MountType_value = map[string]int32{
 		"MOUNT_TYPE_UNSPECIFIED": 0,
 		"MOUNT_TYPE_BIND":        1,
 		"MOUNT_TYPE_TMPFS":       2,
 		"MOUNT_TYPE_VOLUME":      3,
+		"MOUNT_TYPE_CLUSTER":     4,
 	}
 )
 
@@ -4326,8 +4330,12 @@ type NodeDescription struct {
 	Subnets []string `protobuf:"bytes,33,rep,name=subnets,proto3" json:"subnets,omitempty"`
 	// The floating addresses that the node holds. At most 16. Written from feature level 5.
 	FloatingAddresses []string `protobuf:"bytes,34,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The node plugins of CSI drivers, ordered by driver. At most 16. Written from feature level 5.
+	CsiNodes []*CSINode `protobuf:"bytes,35,rep,name=csi_nodes,json=csiNodes,proto3" json:"csi_nodes,omitempty"`
+	// The cluster volumes that are assigned to the node or mounted there, ordered by id. At most 256. Written from feature level 5.
+	ClusterVolumes []*ClusterVolumeReport `protobuf:"bytes,36,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4559,6 +4567,20 @@ func (x *NodeDescription) GetSubnets() []string {
 func (x *NodeDescription) GetFloatingAddresses() []string {
 	if x != nil {
 		return x.FloatingAddresses
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetCsiNodes() []*CSINode {
+	if x != nil {
+		return x.CsiNodes
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetClusterVolumes() []*ClusterVolumeReport {
+	if x != nil {
+		return x.ClusterVolumes
 	}
 	return nil
 }
@@ -7343,7 +7365,11 @@ type ContainerSpec struct {
 	NoNewPrivileges bool `protobuf:"varint,41,opt,name=no_new_privileges,json=noNewPrivileges,proto3" json:"no_new_privileges,omitempty"`
 	// The users of the container. In a request without a value, a service keeps its own, and a new one gets the default.
 	// Managers store only USERNS_PRIVATE, so that older agents can run the other services.
-	Userns        Userns `protobuf:"varint,42,opt,name=userns,proto3,enum=skep.model.v1.Userns" json:"userns,omitempty"`
+	Userns Userns `protobuf:"varint,42,opt,name=userns,proto3,enum=skep.model.v1.Userns" json:"userns,omitempty"`
+	// Name of the CSI driver whose node plugin the container runs. The container gets all rights on its host.
+	CsiNode string `protobuf:"bytes,43,opt,name=csi_node,json=csiNode,proto3" json:"csi_node,omitempty"`
+	// Name of the CSI driver whose controller plugin the container runs.
+	CsiController string `protobuf:"bytes,44,opt,name=csi_controller,json=csiController,proto3" json:"csi_controller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7558,6 +7584,20 @@ func (x *ContainerSpec) GetUserns() Userns {
 		return x.Userns
 	}
 	return Userns_USERNS_UNSPECIFIED
+}
+
+func (x *ContainerSpec) GetCsiNode() string {
+	if x != nil {
+		return x.CsiNode
+	}
+	return ""
+}
+
+func (x *ContainerSpec) GetCsiController() string {
+	if x != nil {
+		return x.CsiController
+	}
+	return ""
 }
 
 // DNSConfig contains settings for name resolution in a container. Each list replaces that of
@@ -7983,9 +8023,11 @@ type Task struct {
 	HostLost bool `protobuf:"varint,34,opt,name=host_lost,json=hostLost,proto3" json:"host_lost,omitempty"`
 	// Planned work has stopped this task, or one before it in its slot, and no task has served there since. Plans set it, and
 	// apply clears it when the task serves. From feature level 4.
-	Interrupted   bool `protobuf:"varint,35,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interrupted bool `protobuf:"varint,35,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Ids of the cluster volumes of the task. They are written with node and never change. From feature level 5.
+	ClusterVolumes [][]byte `protobuf:"bytes,36,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
@@ -8156,6 +8198,13 @@ func (x *Task) GetInterrupted() bool {
 		return x.Interrupted
 	}
 	return false
+}
+
+func (x *Task) GetClusterVolumes() [][]byte {
+	if x != nil {
+		return x.ClusterVolumes
+	}
+	return nil
 }
 
 // TaskStatus is the observed state of a task. All other fields describe this state.
@@ -8837,7 +8886,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -9097,7 +9146,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc9\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\n" +
+	"\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -9129,7 +9179,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"kept_ports\x18  \x03(\tR\tkeptPorts\x12\x18\n" +
 	"\asubnets\x18! \x03(\tR\asubnets\x12-\n" +
-	"\x12floating_addresses\x18\" \x03(\tR\x11floatingAddresses\x1a?\n" +
+	"\x12floating_addresses\x18\" \x03(\tR\x11floatingAddresses\x123\n" +
+	"\tcsi_nodes\x18# \x03(\v2\x16.skep.model.v1.CSINodeR\bcsiNodes\x12K\n" +
+	"\x0fcluster_volumes\x18$ \x03(\v2\".skep.model.v1.ClusterVolumeReportR\x0eclusterVolumes\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -9409,7 +9461,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
 	"\x06spread\x18\x03 \x03(\tR\x06spread\x12&\n" +
-	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\xba\b\n" +
+	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\x88\t\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -9438,7 +9490,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckB\x04\xa8\xbb\x18\x02R\x06health\x125\n" +
 	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceB\x04\xa8\xbb\x18\x02R\adevices\x124\n" +
 	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x123\n" +
-	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB\x04\xa8\xbb\x18\x04R\x06userns\x1a9\n" +
+	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB\x04\xa8\xbb\x18\x04R\x06userns\x12\x1f\n" +
+	"\bcsi_node\x18+ \x01(\tB\x04\xa8\xbb\x18\x05R\acsiNode\x12+\n" +
+	"\x0ecsi_controller\x18, \x01(\tB\x04\xa8\xbb\x18\x05R\rcsiController\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -9489,7 +9543,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x12METHOD_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rMETHOD_FREEZE\x10\x01\x12\x12\n" +
 	"\x0eMETHOD_COMMAND\x10\x02\x12\x0f\n" +
-	"\vMETHOD_NONE\x10\x03\"\xa0\x05\n" +
+	"\vMETHOD_NONE\x10\x03\"\xc9\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x1a\n" +
@@ -9513,7 +9567,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06memory\x18  \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12\x15\n" +
 	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
 	"\thost_lost\x18\" \x01(\bR\bhostLost\x12 \n" +
-	"\vinterrupted\x18# \x01(\bR\vinterruptedJ\x04\b\x0f\x10\x1e\"\xec\x01\n" +
+	"\vinterrupted\x18# \x01(\bR\vinterrupted\x12'\n" +
+	"\x0fcluster_volumes\x18$ \x03(\fR\x0eclusterVolumesJ\x04\b\x0f\x10\x1e\"\xec\x01\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
@@ -9698,12 +9753,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Userns\x12\x16\n" +
 	"\x12USERNS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vUSERNS_HOST\x10\x01\x12\x12\n" +
-	"\x0eUSERNS_PRIVATE\x10\x02*i\n" +
+	"\x0eUSERNS_PRIVATE\x10\x02*\x81\x01\n" +
 	"\tMountType\x12\x1a\n" +
 	"\x16MOUNT_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMOUNT_TYPE_BIND\x10\x01\x12\x14\n" +
 	"\x10MOUNT_TYPE_TMPFS\x10\x02\x12\x15\n" +
-	"\x11MOUNT_TYPE_VOLUME\x10\x03*\xf0\x02\n" +
+	"\x11MOUNT_TYPE_VOLUME\x10\x03\x12\x16\n" +
+	"\x12MOUNT_TYPE_CLUSTER\x10\x04*\xf0\x02\n" +
 	"\tTaskState\x12\x1a\n" +
 	"\x16TASK_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12TASK_STATE_PENDING\x10@\x12\x18\n" +
@@ -9873,21 +9929,23 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(WitnessMode)(0),             // 115: skep.model.v1.WitnessMode
 	(*BackupSchedule)(nil),       // 116: skep.model.v1.BackupSchedule
 	(*ServiceCertSettings)(nil),  // 117: skep.model.v1.ServiceCertSettings
-	(*FileRotation)(nil),         // 118: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 119: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 120: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 121: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 122: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 123: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 124: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 125: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 126: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 127: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 128: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 129: skep.model.v1.Device
-	(BindRecursion)(0),           // 130: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 131: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 132: skep.model.v1.SlotMemory
+	(*CSINode)(nil),              // 118: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 119: skep.model.v1.ClusterVolumeReport
+	(*FileRotation)(nil),         // 120: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 121: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 122: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 123: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 124: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 125: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 126: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 127: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 128: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 129: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 130: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 131: skep.model.v1.Device
+	(BindRecursion)(0),           // 132: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 133: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 134: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	31,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -9946,105 +10004,107 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	97,  // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
 	98,  // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
 	54,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	25,  // 56: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	99,  // 57: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 58: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 59: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	58,  // 60: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	57,  // 61: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	29,  // 62: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 63: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 64: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	31,  // 65: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 66: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	31,  // 67: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 68: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	63,  // 69: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	118, // 70: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	100, // 71: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	31,  // 72: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	66,  // 73: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	101, // 74: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	102, // 75: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	31,  // 76: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	71,  // 77: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	77,  // 78: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	70,  // 79: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	67,  // 80: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	119, // 81: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	120, // 82: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	103, // 83: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	121, // 84: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	69,  // 85: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	122, // 86: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	104, // 87: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	73,  // 88: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	74,  // 89: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	123, // 90: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	124, // 91: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	75,  // 92: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	75,  // 93: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	76,  // 94: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 95: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	72,  // 96: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	125, // 97: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 98: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 99: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 100: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 101: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 102: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 103: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	31,  // 104: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	79,  // 105: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	83,  // 106: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	55,  // 107: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	81,  // 108: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	82,  // 109: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	80,  // 110: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	72,  // 111: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	64,  // 112: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	64,  // 113: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	126, // 114: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	127, // 115: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	105, // 116: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	86,  // 117: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	106, // 118: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	85,  // 119: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	84,  // 120: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	128, // 121: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	129, // 122: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 123: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 124: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	107, // 125: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	108, // 126: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	130, // 127: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	87,  // 128: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	30,  // 129: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 130: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	89,  // 131: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	67,  // 132: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	131, // 133: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	132, // 134: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 135: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	31,  // 136: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 137: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	59,  // 138: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	59,  // 139: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	92,  // 140: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	91,  // 141: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	109, // 142: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 143: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	31,  // 144: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 145: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	110, // 146: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	94,  // 147: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 148: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 149: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	150, // [150:150] is the sub-list for method output_type
-	150, // [150:150] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	118, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	119, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	25,  // 58: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	99,  // 59: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 60: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 61: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	58,  // 62: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	57,  // 63: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	29,  // 64: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 65: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 66: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	31,  // 67: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 68: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	31,  // 69: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 70: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	63,  // 71: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	120, // 72: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	100, // 73: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	31,  // 74: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	66,  // 75: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	101, // 76: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	102, // 77: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	31,  // 78: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	71,  // 79: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	77,  // 80: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	70,  // 81: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	67,  // 82: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	121, // 83: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	122, // 84: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	103, // 85: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	123, // 86: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	69,  // 87: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	124, // 88: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	104, // 89: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	73,  // 90: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	74,  // 91: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	125, // 92: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	126, // 93: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	75,  // 94: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	75,  // 95: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	76,  // 96: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 97: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	72,  // 98: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	127, // 99: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 100: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 101: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 102: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 103: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 104: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 105: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	31,  // 106: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	79,  // 107: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	83,  // 108: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	55,  // 109: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	81,  // 110: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	82,  // 111: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	80,  // 112: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	72,  // 113: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	64,  // 114: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	64,  // 115: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	128, // 116: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	129, // 117: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	105, // 118: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	86,  // 119: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	106, // 120: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	85,  // 121: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	84,  // 122: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	130, // 123: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	131, // 124: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 125: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 126: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	107, // 127: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	108, // 128: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	132, // 129: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	87,  // 130: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	30,  // 131: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 132: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	89,  // 133: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	67,  // 134: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	133, // 135: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	134, // 136: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 137: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	31,  // 138: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 139: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	59,  // 140: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	59,  // 141: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	92,  // 142: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	91,  // 143: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	109, // 144: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 145: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	31,  // 146: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 147: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	110, // 148: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	94,  // 149: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 150: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 151: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	152, // [152:152] is the sub-list for method output_type
+	152, // [152:152] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10054,6 +10114,7 @@ func file_skep_model_v1_model_proto_init() {
 	}
 	file_skep_model_v1_backup_proto_init()
 	file_skep_model_v1_balance_proto_init()
+	file_skep_model_v1_csi_proto_init()
 	file_skep_model_v1_device_proto_init()
 	file_skep_model_v1_floating_proto_init()
 	file_skep_model_v1_health_proto_init()

@@ -1,0 +1,88 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func clusterVolumeOrders() []order[*modelv1.ClusterVolume] {
+	return []order[*modelv1.ClusterVolume]{
+		{less: func(a, b *modelv1.ClusterVolume) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 }},
+		{less: func(a, b *modelv1.ClusterVolume) bool {
+			return cmp.Or(cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()), bytes.Compare(a.GetId(), b.GetId())) < 0
+		}},
+	}
+}
+
+// ClusterVolume returns the cluster volume with the id.
+func (s *Snapshot) ClusterVolume(x id.ID) *modelv1.ClusterVolume { return s.state.clusterVolume(x[:]) }
+
+// ClusterVolumes walks all cluster volumes by id.
+func (s *Snapshot) ClusterVolumes() iter.Seq[*modelv1.ClusterVolume] {
+	return s.state.clusterVolumes.all()
+}
+
+// ClusterVolumeByName returns the cluster volume with the name.
+func (s *Snapshot) ClusterVolumeByName(name string) *modelv1.ClusterVolume {
+	from := &modelv1.ClusterVolume{Spec: &modelv1.ClusterVolumeSpec{Name: name}}
+	for v := range s.state.clusterVolumes.run(clusterVolumeByName, from, func(v *modelv1.ClusterVolume) bool { return v.GetSpec().GetName() == name }) {
+		return v
+	}
+	return nil
+}
+
+// TasksByClusterVolume walks the tasks that were placed with a cluster volume, including ended ones, by id. It reads all
+// tasks that have any cluster volume.
+func (s *Snapshot) TasksByClusterVolume(volume id.ID) iter.Seq[*Task] {
+	return func(yield func(*Task) bool) {
+		for t := range s.state.tasks.run(taskWithClusterVolumes, &Task{}, func(*Task) bool { return true }) {
+			if slices.Contains(t.ClusterVolumes, volume) && !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// PutClusterVolume writes a cluster volume, which needs feature level 5. It must be new or made from the object that tx read.
+func (tx *Tx) PutClusterVolume(v *modelv1.ClusterVolume) error {
+	if err := tx.checkBase(KindClusterVolume, v.GetId(), v.GetMeta()); err != nil {
+		return err
+	}
+	v = proto.CloneOf(v)
+	v.Meta = nil
+	return tx.write(KindClusterVolume, v.GetId(), &logv1.Operation{Op: &logv1.Operation_PutClusterVolume{PutClusterVolume: v}})
+}
+
+func (s *state) clusterVolume(key []byte) *modelv1.ClusterVolume {
+	v, _ := s.clusterVolumes.get(&modelv1.ClusterVolume{Id: key})
+	return v
+}
+
+func (s *state) putClusterVolume(v *modelv1.ClusterVolume) *Conflict {
+	if bad := checkID(KindClusterVolume, v.GetId()); bad != nil {
+		return bad
+	}
+	v.Meta = s.newMeta(s.clusterVolume(v.GetId()).GetMeta())
+	put(s, &s.clusterVolumes, v, Change{Kind: KindClusterVolume, Key: v.GetId()})
+	return nil
+}
+
+func (s *state) removeClusterVolume(key []byte) *Conflict {
+	v := s.clusterVolume(key)
+	if len(v.GetAttachments()) > 0 {
+		return conflictf(KindClusterVolume, key, "is attached to a node")
+	}
+	if v != nil {
+		drop(s, &s.clusterVolumes, v, Change{Kind: KindClusterVolume, Key: key})
+		s.dropClaimsOf(asID(key))
+	}
+	return nil
+}
