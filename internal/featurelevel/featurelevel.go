@@ -74,7 +74,7 @@ func ForStoring(t *modelv1.TaskTemplate) uint32 {
 // ofValues returns the level of the values in t that are newer than their fields.
 func ofValues(t *modelv1.TaskTemplate) uint32 {
 	switch c, texts := t.GetContainer(), expandedTexts(t); {
-	case c.GetImage() == clusterspec.BackupImage, secretenv.Any(c.GetEnv()):
+	case c.GetImage() == clusterspec.BackupImage, secretenv.Any(c.GetEnv()), slices.ContainsFunc(c.GetMounts(), isClusterVolume):
 		return Fifth
 	case slices.ContainsFunc(texts, hasCondition):
 		return Fourth
@@ -91,6 +91,10 @@ func isAll(capability string) bool { return strings.EqualFold(capability, "ALL")
 
 // IsVolume reports whether m is the mount of a volume.
 func IsVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME }
+
+func isClusterVolume(m *modelv1.Mount) bool {
+	return m.GetType() == modelv1.MountType_MOUNT_TYPE_CLUSTER
+}
 
 // platform matches a placeholder for the platform of the node. Agents of the first level
 // reject it.

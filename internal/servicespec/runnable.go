@@ -28,11 +28,12 @@ func validateRunnable(t *modelv1.TaskTemplate, service *modelv1.ServiceSpec) []e
 	}
 	all = append(all, validateVolumePlaceholders(one, example, service)...)
 	for _, m := range example.GetContainer().GetMounts() {
-		if m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME {
-			if err := volumespec.ValidateMount(m); err != nil {
-				all = append(all, fmt.Errorf("mount at %s: %w", m.GetTarget(), err))
-			}
+		if err := validateVolumeMount(m); err != nil {
+			all = append(all, fmt.Errorf("mount at %s: %w", m.GetTarget(), err))
 		}
+	}
+	if err := validateClusterNames(t, name, service); err != nil {
+		all = append(all, err)
 	}
 	all = append(all, containerspec.ValidateDevices(c.GetDevices())...)
 	pinned, err := placeholder.PinnedVolumes(t, &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: name, Labels: service.GetLabels()}}, 1)
@@ -48,4 +49,14 @@ func validateRunnable(t *modelv1.TaskTemplate, service *modelv1.ServiceSpec) []e
 		}
 	}
 	return all
+}
+
+func validateVolumeMount(m *modelv1.Mount) error {
+	switch m.GetType() {
+	case modelv1.MountType_MOUNT_TYPE_VOLUME:
+		return volumespec.ValidateMount(m)
+	case modelv1.MountType_MOUNT_TYPE_CLUSTER:
+		return volumespec.ValidateClusterMount(m)
+	}
+	return nil
 }

@@ -52,6 +52,7 @@ func Complete(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.Se
 	if tpl != nil {
 		f.template(tpl)
 		f.snapshots(tpl.GetContainer().GetMounts(), spec)
+		f.plugin(spec, tpl)
 		for _, err := range validateRunnable(tpl, spec) {
 			f.Check(false, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
@@ -156,10 +157,8 @@ func (f *findings) exclusive(s *modelv1.ServiceSpec) {
 	if !s.GetExclusive() {
 		return
 	}
-	const startFirst = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 	f.Check(s.GetReplicated() != nil, "exclusive: want mode replicated")
-	f.Check(s.GetUpdate().GetOrder() != startFirst && s.GetRollback().GetOrder() != startFirst,
-		"order start-first: a new task of an exclusive service starts after the old one has ended; want stop-first")
+	f.Check(!StartsFirst(s), "order start-first: a new task of an exclusive service starts after the old one has ended; want stop-first")
 }
 
 // maxPort is the highest port of TCP and UDP.

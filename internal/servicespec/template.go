@@ -214,9 +214,9 @@ func validateMount(m *modelv1.Mount) error {
 			return fmt.Errorf("tmpfs size %d, mode %o: want 0 or more, and at most %o", m.GetTmpfsSize(), m.GetTmpfsMode(), maxTmpfsMode)
 		}
 		return nil
-	case modelv1.MountType_MOUNT_TYPE_VOLUME: // validateRunnable checks its name and options
+	case modelv1.MountType_MOUNT_TYPE_VOLUME, modelv1.MountType_MOUNT_TYPE_CLUSTER: // validateRunnable checks its name and options
 	default:
-		return fmt.Errorf("type %d: want bind, tmpfs or volume", m.GetType())
+		return fmt.Errorf("type %d: want bind, cluster, tmpfs or volume", m.GetType())
 	}
 	if m.GetTmpfsSize() != 0 || m.GetTmpfsMode() != 0 {
 		return fmt.Errorf("tmpfs size and mode need type tmpfs")

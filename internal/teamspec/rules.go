@@ -71,7 +71,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"LogDriver":         {free: "tag labels", checked: "name max_size max_files", check: with((*Check).logs)},
 	"ContainerSpec": {
 		free:    "image command args env dir user groups hostname stop_signal read_only cap_drop tty init ulimits hosts dns health devices no_new_privileges",
-		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj userns", check: with((*Check).container),
+		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj userns", refused: "csi_node csi_controller", check: with((*Check).container),
 	},
 	"Mount": {
 		free:    "target read_only tmpfs_size tmpfs_mode volume_nocopy volume_subpath volume_driver check_options wait_for_pin volume_snapshot",
@@ -92,6 +92,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 // refusedPlaces has the places of the refused fields.
 var refusedPlaces = map[protoreflect.Name]place{
 	"swap_bytes": at("memswap_limit"), "create_source": at("volumes"), "bind_recursion": at("volumes"), "subnets": at("ipam.config"),
+	"csi_node": at("x-skep.csi-node"), "csi_controller": at("x-skep.csi-controller"),
 }
 
 // The settings of a team must stay within these bounds.
@@ -256,7 +257,7 @@ func (c *Check) mount(m *modelv1.Mount) {
 	case modelv1.MountType_MOUNT_TYPE_TMPFS:
 	case modelv1.MountType_MOUNT_TYPE_BIND:
 		c.bindMount(m)
-	case modelv1.MountType_MOUNT_TYPE_VOLUME:
+	case modelv1.MountType_MOUNT_TYPE_VOLUME, modelv1.MountType_MOUNT_TYPE_CLUSTER:
 		c.require(at("volumes"), m.GetSource() == "" || c.ownsVolume(m.GetSource()), "the volume %s, whose name does not begin with %s_", shown(m.GetSource()), c.team.GetName())
 		c.labels(at("volumes"), m.GetVolumeLabels())
 		c.VolumeOptions(volumespec.DriverOptions(m))
