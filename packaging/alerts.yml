@@ -54,7 +54,7 @@ groups:
         expr: max(skep_cluster_tasks{state="pending"}) > 0
         for: 5m
         annotations:
-          summary: "Tasks are pending: {{ $value }}. The command ctl service ps shows the reason."
+          summary: "Tasks are pending: {{ $value }}. The command ctl explain shows the reason."
       - alert: SkepServiceLacksTasks
         # Not "for": each task that runs for a moment in a crash loop would restart its time.
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10

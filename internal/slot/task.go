@@ -38,6 +38,8 @@ type Task struct {
 	MayRun bool
 	// Withdrawn is true if the task must not start on its node, because the pin that it was placed for has ended.
 	Withdrawn bool
+	// Displaced is true if another node gets a cluster volume of the task that only one node can have.
+	Displaced bool
 	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.
 	RegistryUnreachable bool
 	// Unresponsive is true if the node cannot observe, start or stop the task, and Stuck if that has lasted too long.

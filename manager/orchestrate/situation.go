@@ -45,6 +45,8 @@ type Situation struct {
 	PinsAnew func(revision uint64) bool
 	// SlotsHaveData is true if each slot has a volume of its own.
 	SlotsHaveData bool
+	// OutlastsLoss is true if a running task stays while its node is Down. The mounts of a CSI driver can end with its task.
+	OutlastsLoss bool
 	// BacksUp is true if the last run of the job mounts snapshots, so that its completion counts as a backup.
 	BacksUp bool
 	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.

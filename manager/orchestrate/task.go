@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"github.com/skep-project/skep/internal/slot"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -31,6 +32,9 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 	n, member := p.Nodes[t.Node]
 	exclusive := p.Service.GetSpec().GetExclusive()
 	fault, awaitsEnd := absence(n, member), exclusive
+	if p.awaitsReturn(t) {
+		fault = ""
+	}
 	if fault == "" && p.givesUp(t) {
 		fault, awaitsEnd = n.fault(), exclusive || t.WritesData && !t.ProgramEnded
 	}
@@ -45,12 +49,20 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 		return slot.Evicted, fault + ": its successor starts when its container has surely ended"
 	case t.Withdrawn:
 		return slot.Evicted, "its volume was unpinned before it started"
+	case t.Displaced:
+		return slot.Evicted, "a task on another node needs its cluster volume"
 	}
 	why := p.leaveReason(t, n)
 	if why != "" && !p.lingers(t, n) {
 		return slot.Evicted, why
 	}
 	return slot.Live, why
+}
+
+// awaitsReturn reports whether t keeps its slot although its node is Down.
+func (p *planner) awaitsReturn(t *Task) bool {
+	runs := t.Wanted() && t.Observed == taskstate.Running
+	return p.OutlastsLoss && runs && p.Nodes[t.Node].down()
 }
 
 // absence returns why a node reports nothing, or "". member is false if n is not part of the cluster.

@@ -34,6 +34,7 @@ func (p *planner) giveTurns() {
 		case t.Live() && t.ProgramEnded && p.replaceable(t):
 			p.recovering = true
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
+		case t.Live() && p.awaitsReturn(t):
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
 		case p.betweenTasks(s), t.Runs():

@@ -41,8 +41,8 @@ type Task struct {
 	CreatedIndex uint64
 	Desired      taskstate.State
 	Observed     taskstate.State
-	// KeepsData is true if the task has a pinned volume. While it may still run, no other task can have
-	// the volume, so its record stays until its node returns or the pin ends.
+	// KeepsData is true if the task has a pinned volume or the only attachment of a cluster volume. While it may still run, no
+	// other task can have the volume, so its record stays until its node returns, or the pin or the attachment ends.
 	KeepsData bool
 	// HasAddress is true if the task has an address in a network. No other task can have it until the record of
 	// the task is deleted.

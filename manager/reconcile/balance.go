@@ -35,7 +35,7 @@ func (p *Preview) Balance(services []id.ID) (moves []TaskMove, skipped map[id.ID
 		}
 		sp := p.round.plannerOf(x)
 		sp.plan(sp.situation(&outcome{})) // finds the nodes on which its tasks fail
-		groups[x] = p.round.group(revision{x, svc.GetTarget()})
+		groups[x] = sp.groupInSlot(svc.GetTarget(), 1)
 	}
 	planned := make(map[serviceOnNode][]id.ID)
 	for _, m := range p.round.scheduler().Balance(groups) {
@@ -89,6 +89,8 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 	case slices.ContainsFunc(r.snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
 		len(NewFollower(r.snap, svc).Volumes(svc.GetTarget(), 1)) > 0:
 		return "it has data in a volume of its node"
+	case r.plannerOf(service).storageDependsOnSlot(svc.GetTarget()):
+		return "its cluster volume would have to move"
 	case running < svc.GetSpec().GetReplicated().GetReplicas():
 		return "not all of its tasks run" // the update would wait for them
 	}

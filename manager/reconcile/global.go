@@ -19,7 +19,7 @@ import (
 // refusal returns why a global service starts no new task of a revision on a node, or "", and records the reason. With ownRoom,
 // free resources and addresses count too. Otherwise the task must fit in the room of its predecessor.
 func (sp *servicePlanner) refusal(number uint64, node id.ID, ownRoom bool, o *outcome) string {
-	g, slot := sp.group(revision{sp.id, number}), slotKey{node: node}
+	g, slot := sp.groupInSlot(number, 0), slotKey{node: node}
 	reason, lacksResources := "", false
 	switch {
 	case ownRoom:
@@ -49,16 +49,18 @@ func (o *outcome) refuse(node id.ID, reason string, lacksResources bool) {
 
 // placeOnOwnNode places the new task of a slot of a global service. A held successor can lack an address.
 func (sp *servicePlanner) placeOnOwnNode(plan orchestrate.SlotPlan, o *outcome) placement {
+	g := sp.groupInSlot(plan.Create, 0)
 	var old *schedule.Predecessor
 	if isHeld(plan) {
 		old = sp.predecessor(sp.id, slotKey{node: plan.Node}, true)
-		sp.vacate(sp.group(revision{sp.id, plan.Create}), old)
+		sp.vacate(g, old)
 	}
-	p := sp.placeOn(sp.group(revision{sp.id, plan.Create}), plan.Create, plan.Node, old, o)
+	p := sp.placeOn(g, plan.Create, plan.Node, old, o)
 	if p.node.IsZero() {
-		reason, lacksResources := sp.scheduler().Refusal(sp.group(revision{sp.id, plan.Create}), plan.Node)
+		reason, lacksResources := sp.scheduler().Refusal(g, plan.Node)
 		o.refuse(plan.Node, cmp.Or(reason, p.reason), lacksResources)
 	}
+	sp.takeClusterVolumes(&p, g, 0)
 	return p
 }
 

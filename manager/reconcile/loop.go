@@ -15,6 +15,8 @@
 //   - One of its units conflicted or was not applied.
 //   - It has a task without a node, and a node changed.
 //   - It has a task without a node for lack of room, and any task ended.
+//   - It has a task that waits for a cluster volume or must release one, and a cluster volume, one of their users or a
+//     node plugin changed.
 //
 // A unit expects the versions of the objects that it relies on: the service, the desired
 // state of the tasks that it changes, and the record of the node that it places a task

@@ -26,8 +26,6 @@ type Preview struct {
 	refusals map[refusalKey]refusalList
 	// pastDeadlines is the result of nodesWithoutDeadlines.
 	pastDeadlines map[id.ID]orchestrate.Node
-	// lost is a node whose leases count as ended, or zero.
-	lost id.ID
 }
 
 // A refusalList contains the nodes that get no task. all is true if there is no other node for it.
@@ -81,7 +79,7 @@ func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refus
 
 func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
 	key := refusalKey{revision: revision{sp.id, number}}
-	if sp.hasPinnedVolumes(number, slot) {
+	if sp.hasPinnedVolumes(number, slot) || sp.storageDependsOnSlot(number) {
 		key.slot = slot
 	}
 	return key
@@ -89,7 +87,7 @@ func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
 
 // requirements returns those of a new task of a revision in the slot, and the nodes that its data allows, by id.
 func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, candidates []id.ID) {
-	g := *sp.group(revision{sp.id, number})
+	g := *sp.groupInSlot(number, slot)
 	if sp.hasPinnedVolumes(number, slot) {
 		sp.readTasks()
 		if volumes, err := sp.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
@@ -108,6 +106,9 @@ func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, 
 func (sp *servicePlanner) refusals(number, slot uint64) refusalList {
 	g, candidates := sp.requirements(number, slot)
 	list := refusalList{}
+	if g.Storage.Obstacle != "" && slot != 0 {
+		return list // the task has the reason, and no change of a node helps
+	}
 	for _, node := range candidates {
 		if r := sp.refusalOf(g, node); r.Reason != "" {
 			list.nodes = append(list.nodes, r)
@@ -194,11 +195,11 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	sp := p.round.plannerOf(service)
 	o := outcome{global: servicemode.HasNodeSlots(sp.service.GetSpec())}
 	s := sp.situation(&o)
-	if p.lost.IsZero() {
+	if p.round.lost.IsZero() {
 		s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
 	} else { // a lost slot waits for no successor, and an update or a drain must not stop the others early
 		for i, t := range s.Tasks {
-			s.Tasks[i].MayRun = t.MayRun && t.Node != p.lost
+			s.Tasks[i].MayRun = t.MayRun && t.Node != p.round.lost
 		}
 	}
 	slots := sp.plan(s).Slots

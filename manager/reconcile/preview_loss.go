@@ -34,7 +34,7 @@ func PreviewLoss(snap *store.Snapshot, node id.ID) (losses []Loss, err error) {
 		return nil, err
 	}
 	p := NewPreview(after)
-	p.lost = node
+	p.round.lost = node
 	ordinary, exclusive := make(map[id.ID]bool), make(map[id.ID]bool)
 	for t := range snap.Tasks() {
 		waits := t.HoldsReplica() && t.Node.IsZero() // the loop plans it in the same round, which affects the places of others
@@ -70,15 +70,17 @@ func (p *Preview) loss(service id.ID) Loss {
 	}
 	l, seen := Loss{Service: service, OnlyPerNodeLimit: true}, make(map[slotKey]bool)
 	for t := range snap.TasksByService(service) {
-		if !runsNow(t) || t.Node != p.lost && !p.isReady(t.Node) || seen[slotOf(t)] {
+		if !runsNow(t) || t.Node != p.round.lost && !p.isReady(t.Node) || seen[slotOf(t)] {
 			continue
 		}
 		seen[slotOf(t)] = true
-		if l.Running++; t.Node != p.lost {
+		if l.Running++; t.Node != p.round.lost {
 			continue
 		}
 		l.Lost++
-		if step := steps[t.Slot]; step.Node.IsZero() && !p.hasSuccessorElsewhere(t) {
+		if obstacle := p.round.plannerOf(service).groupInSlot(t.Revision, t.Slot).Storage.Obstacle; obstacle != "" { // a successor waits too
+			l.Waiting, l.Reason, l.OnlyPerNodeLimit = l.Waiting+1, cmp.Or(l.Reason, obstacle), false
+		} else if step := steps[t.Slot]; step.Node.IsZero() && !p.hasSuccessorElsewhere(t) {
 			l.Waiting, l.Reason = l.Waiting+1, cmp.Or(l.Reason, step.Reason)
 			l.OnlyPerNodeLimit = l.OnlyPerNodeLimit && p.fitsWithoutPerNodeLimit(t)
 		} else if volumes := LocalVolumes(snap, t); len(volumes) > 0 {

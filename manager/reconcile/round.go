@@ -46,6 +46,10 @@ type round struct {
 	networks map[id.ID]*networkAddresses
 	// newVolumes contains the volumes that the round pins, by name.
 	newVolumes map[string]schedule.Volume
+	// storageIndex is the result of storage.
+	storageIndex *storageIndex
+	// lost is a node whose leases a preview counts as ended, or zero.
+	lost id.ID
 	// withUnknownVolumes and withUnknownTasks are created on first use.
 	withUnknownVolumes, withUnknownTasks *silentNodes
 	// lastAddresses belongs to the watcher.
@@ -69,6 +73,8 @@ type outcome struct {
 	wake                     time.Time
 	unplaced, lacksResources bool
 	global                   bool
+	// followsStorage is true if the next plan depends on cluster volumes, their users or the node plugins.
+	followsStorage bool
 	// refusals contains, for a global service, the reasons of the nodes that get no new task.
 	refusals map[id.ID]string
 }
@@ -145,6 +151,7 @@ func (r *round) service(service id.ID) outcome {
 	if changed = sp.recordMissingVolume(sp.recordRefusal(changed, o.refusals)); changed != svc {
 		sp.updateService(changed)
 	}
+	o.followsStorage = o.followsStorage || o.unplaced && (sp.hasClusterVolumes(svc.GetTarget()) || sp.hasClusterVolumes(svc.GetCurrent()))
 	sp.reap(&o, plan.Needed)
 	for _, plan := range sp.pages.pages {
 		r.plans.addPlanned(service, store.PlannedUnit{Moves: plan})

@@ -108,10 +108,11 @@ type placementRequest struct {
 // A placement is the node of a task with its address in each network, or the reason why the
 // task has no node.
 type placement struct {
-	node        id.ID
-	attachments []*modelv1.Attachment
-	volumes     []*modelv1.Volume // the pinned ones
-	reason      string
+	node           id.ID
+	attachments    []*modelv1.Attachment
+	volumes        []*modelv1.Volume // the pinned ones
+	clusterVolumes [][]byte
+	reason         string
 }
 
 // awaitsPredecessor is the reason of a deferred task.
@@ -186,6 +187,9 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 			place = sp.placePinned
 		} else if sp.snap.Cluster().GetHistoryIndex() != 0 {
 			place = sp.placeRestored
+		}
+		if sp.hasClusterVolumes(number) {
+			place = sp.withClusterVolumes(place)
 		}
 		for i, p := range place(number, requests[number], o) {
 			if r := requests[number][i]; r.index >= 0 {
@@ -346,7 +350,8 @@ func (sp *servicePlanner) updatePending(t *store.Task, p placement) {
 		return
 	}
 	sp.pages.add(&logv1.SlotPlan{Updates: []*logv1.TaskUpdate{{
-		Task: t.ID.Bytes(), Version: t.DecidedIndex, Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: &p.reason}}})
+		Task: t.ID.Bytes(), Version: t.DecidedIndex, Node: sp.nodeRef(p.node), Attachments: p.attachments,
+		Volumes: p.volumes, ClusterVolumes: p.clusterVolumes, Reason: &p.reason}}})
 }
 
 // nodeRef refers to a node in the next slot plan. The plan expects the version of the
@@ -376,7 +381,7 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	// A global service creates a task only if its node accepts the task.
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
-			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason,
+			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, ClusterVolumes: p.clusterVolumes, Reason: p.reason,
 			Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted}
 		if sp.snap.FeatureLevel() >= featurelevel.Second {
 			out.Create.MayRunWith = sp.overlappingTasks(plan)
@@ -471,7 +476,8 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		}
 		in.Tasks = append(in.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
-			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
+			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t) || hasSoleAttachment(sp.snap, t),
+			HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
 			MayRun: sp.snap.MayRun(t), CountsUntil: countsUntil(t), Ran: t.RanAt != 0,
 		})
 	}

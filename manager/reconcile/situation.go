@@ -49,13 +49,14 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	tasks := slices.Grow(sp.buffers.planned[:0], len(sp.tasks))
 	for _, t := range sp.tasks {
 		tasks = append(tasks, sp.planTask(t))
+		tasks[len(tasks)-1].Displaced = sp.displaced(t, o)
 		if t.Run != 0 && t.Observed < taskstate.Starting { // its node does not check a pin that has ended
 			tasks[len(tasks)-1].Withdrawn = sp.awaitedPin(t.Revision, t.Slot) != ""
 		}
 	}
 	sp.buffers.planned = tasks
 	target := revision{sp.id, sp.service.GetTarget()}
-	return orchestrate.Situation{
+	s := orchestrate.Situation{
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
 		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(), AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
 		KeepsLastCompleted: sp.snap.FeatureLevel() >= featurelevel.Fifth,
@@ -79,6 +80,8 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 			return prospect
 		},
 	}
+	sp.keepNodePlugins(&s, o)
+	return s
 }
 
 func (sp *servicePlanner) template(number uint64) *modelv1.TaskTemplate {

@@ -85,12 +85,14 @@ func (f *nodeFacts) hasCause(causes ...modelv1.UnresponsiveTask_Cause) bool {
 	return slices.Contains(causes, f.cause)
 }
 
-// WritesData reports whether t is exclusive, or has a writable named volume or bind mount.
+// WritesData reports whether t is exclusive, or has a writable named volume, cluster volume or bind mount. A single cluster
+// volume always counts, because no successor can start beside t.
 func WritesData(snap *store.Snapshot, t *store.Task) bool {
 	writes := func(m *modelv1.Mount) bool {
-		return !m.GetReadOnly() && (volumespec.IsNamedVolume(m) || m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND)
+		lasts := volumespec.IsNamedVolume(m) || volumespec.IsCluster(m) || m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND
+		return lasts && !m.GetReadOnly()
 	}
-	return snap.Service(t.Service).GetSpec().GetExclusive() ||
+	return snap.Service(t.Service).GetSpec().GetExclusive() || hasSoleAttachment(snap, t) ||
 		slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), writes)
 }
 

@@ -40,7 +40,7 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 		}
 		sp.locateData(volumes)
 		if name, t := sp.stoppingUser(volumes); t != nil {
-			places[i].reason = fmt.Sprintf("volume %s is still in use by task %s, which is stopping", name, t.ID.Short())
+			places[i].reason = stillInUse(name, t)
 			o.addRefusal(schedule.Outcome{Reason: places[i].reason, LacksResources: true}) // until that task ends
 			continue
 		}
@@ -52,6 +52,10 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 		}
 	}
 	return places
+}
+
+func stillInUse(volume string, t *store.Task) string {
+	return fmt.Sprintf("volume %s is still in use by task %s, which is stopping", volume, t.ID.Short())
 }
 
 // pinnedVolumes returns the pinned volumes of a slot. Those that do not exist yet have a new id. All

@@ -34,6 +34,10 @@ type watcher struct {
 	// globals contains the global services, with the reasons of the nodes that get no new task.
 	globals map[id.ID]map[id.ID]string
 	nodes   map[id.ID]*nodeFacts
+	// storageFollowers contains the services whose outcome has followsStorage.
+	storageFollowers map[id.ID]struct{}
+	// storageReports is separate from nodes, because its changes concern only storageFollowers.
+	storageReports map[id.ID]storageReport
 	// stuckAt contains the last time at which a node had a stuck container. Only a start proves its repair, so the state cannot
 	// show it. A new leader begins without these times, and can lose one more start on such a node.
 	stuckAt map[id.ID]time.Time
@@ -122,8 +126,10 @@ func newWatcher(s *store.Store) *watcher {
 	w := &watcher{
 		store: s,
 		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindTeam},
-			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume}),
-		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time), stuckAt: make(map[id.ID]time.Time),
+			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume},
+			store.Key{Kind: store.KindClusterVolume}),
+		storageFollowers: make(map[id.ID]struct{}),
+		dirty:            make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time), stuckAt: make(map[id.ID]time.Time),
 		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string), emptier: make(map[id.ID]struct{}),
 	}
 	w.reset(s.Snapshot())
@@ -144,9 +150,10 @@ func (w *watcher) reset(snap *store.Snapshot) {
 		w.mark(idOf(s.GetId()))
 	}
 	w.nodes, w.lastAddresses = make(map[id.ID]*nodeFacts), make(map[id.ID]netip.Addr)
+	w.storageReports = make(map[id.ID]storageReport)
 	for n := range snap.Nodes() {
 		f := nodeFactsOf(n)
-		w.nodes[f.place.ID] = f
+		w.nodes[f.place.ID], w.storageReports[f.place.ID] = f, storageReportOf(n)
 	}
 }
 
@@ -184,7 +191,11 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 		w.mark(c.ID())
 	case store.KindTask:
 		w.mark(c.Service)
-		if t := snap.Task(c.ID()); t == nil || t.Terminal() {
+		t := snap.Task(c.ID())
+		if len(w.storageFollowers) > 0 && concernsStorage(snap, t) {
+			w.markStorageFollowers()
+		}
+		if t == nil || t.Terminal() {
 			w.markWaitingForResources()
 			if f := w.nodes[c.Node]; f != nil && f.plan.LeaveBy > w.now.UnixNano() {
 				w.emptier[c.Node] = struct{}{}
@@ -194,6 +205,8 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 		w.applyNode(snap, c.ID())
 	case store.KindVolume:
 		w.applyVolume(snap, c)
+	case store.KindClusterVolume:
+		w.markStorageFollowers()
 	case store.KindNetwork:
 		if snap.Network(c.ID()) == nil {
 			delete(w.lastAddresses, c.ID())
@@ -221,6 +234,17 @@ func (w *watcher) applyVolume(snap *store.Snapshot, c store.Change) {
 	}
 }
 
+// concernsStorage reports whether t has a cluster volume or runs a node plugin. A deleted task, which is nil, may have.
+func concernsStorage(snap *store.Snapshot, t *store.Task) bool {
+	return t == nil || len(t.ClusterVolumes) > 0 || pluginDriver(snap, revision{t.Service, t.Revision}) != ""
+}
+
+// markStorageFollowers marks the services that depend on cluster volumes. Their next outcome adds them again.
+func (w *watcher) markStorageFollowers() {
+	maps.Copy(w.dirty, w.storageFollowers)
+	clear(w.storageFollowers)
+}
+
 // markWaitingForResources marks the services that wait for free resources.
 func (w *watcher) markWaitingForResources() {
 	for service, tight := range w.unplaced {
@@ -237,6 +261,10 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 	if n := snap.Node(node); n != nil {
 		f = nodeFactsOf(n)
 	}
+	if report := storageReportOf(snap.Node(node)); !report.equal(w.storageReports[node]) {
+		w.storageReports[node] = report
+		w.markStorageFollowers()
+	}
 	old := w.nodes[node]
 	if old != nil && old.hasStuckContainer() {
 		w.stuckAt[node] = w.now
@@ -244,6 +272,7 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 	if f == nil {
 		delete(w.nodes, node)
 		delete(w.stuckAt, node)
+		delete(w.storageReports, node)
 	} else {
 		w.nodes[node] = f
 	}
@@ -251,6 +280,7 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 		return
 	}
 	w.markServicesOn(snap, node)
+	w.markStorageFollowers()
 	for service := range w.unplaced {
 		w.mark(service)
 	}
@@ -290,6 +320,10 @@ func (w *watcher) recordOutcome(service id.ID, o outcome) (newRefusals bool) {
 	delete(w.wakes, service)
 	delete(w.unplaced, service)
 	delete(w.globals, service)
+	delete(w.storageFollowers, service)
+	if o.followsStorage {
+		w.storageFollowers[service] = struct{}{}
+	}
 	if !o.wake.IsZero() {
 		w.wakes[service] = o.wake
 	}

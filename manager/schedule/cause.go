@@ -37,6 +37,10 @@ const (
 	LacksGeneric // too little of a resource that operators define
 	PortInUse
 	ReplicaLimit
+	VolumeUnavailable // no node can get a cluster volume now
+	NoDriver          // the node has no working plugin for a cluster volume
+	OtherTopology     // the node does not reach a cluster volume
+	VolumeLimit       // the node has too many cluster volumes
 )
 
 // Cause returns the reason that an operator must correct first for node to get a task of the group, and its text. If there
@@ -55,7 +59,8 @@ func (b *Board) Cause(g *Group, node id.ID) (cause Cause, reason string) {
 
 // filtersByCause contains all filters in the order of Cause.
 var filtersByCause = slices.SortedStableFunc(slices.Values(filters), func(a, b *filter) int {
-	order := map[Cause]int{ViolatedConstraint: -1, OtherPlatform: -1, NoDevice: -1, Paused: 1, Drained: 1}
+	order := map[Cause]int{ViolatedConstraint: -1, OtherPlatform: -1, NoDevice: -1, Paused: 1, Drained: 1,
+		NoDriver: 2, OtherTopology: 2} // a drained node runs no plugin
 	return order[a.cause] - order[b.cause]
 })
 

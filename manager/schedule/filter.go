@@ -55,14 +55,18 @@ var filters = []*filter{
 		},
 	},
 	{
-		cause:   Paused,
-		refuses: func(s *nodeLoad, _ *Group) bool { return s.Availability == modelv1.Availability_AVAILABILITY_PAUSE },
-		words:   fixed("is paused", "are paused"),
+		cause: Paused,
+		refuses: func(s *nodeLoad, g *Group) bool {
+			return s.Availability == modelv1.Availability_AVAILABILITY_PAUSE && !g.NeededOn[s.ID]
+		},
+		words: fixed("is paused", "are paused"),
 	},
 	{
-		cause:   Drained,
-		refuses: func(s *nodeLoad, _ *Group) bool { return s.Availability == modelv1.Availability_AVAILABILITY_DRAIN },
-		words:   fixed("is drained", "are drained"),
+		cause: Drained,
+		refuses: func(s *nodeLoad, g *Group) bool {
+			return s.Availability == modelv1.Availability_AVAILABILITY_DRAIN && !g.NeededOn[s.ID]
+		},
+		words: fixed("is drained", "are drained"),
 	},
 	{
 		cause:   Faulty,
@@ -117,7 +121,7 @@ var filters = []*filter{
 	},
 	{
 		cause:   ViolatedConstraint,
-		refuses: func(s *nodeLoad, g *Group) bool { return g.ViolatedConstraint(&s.Node) != "" },
+		refuses: func(s *nodeLoad, g *Group) bool { return g.ViolatedConstraint(&s.Node) != "" && !g.NeededOn[s.ID] },
 		words: func(g *Group, refused []*nodeLoad) string {
 			return countEach(refused, func(s *nodeLoad) string { return g.ViolatedConstraint(&s.Node) }, func(c string) (one, many string) {
 				c = cutCause(c)
@@ -128,6 +132,11 @@ var filters = []*filter{
 	platformFilter,
 	deviceFilter,
 	volumeFilter,
+	obstacleFilter,
+	otherUserFilter,
+	driverFilter,
+	topologyFilter,
+	attachmentLimit,
 	{
 		cause: LacksCPU,
 		refuses: func(s *nodeLoad, g *Group) bool {
@@ -239,7 +248,7 @@ func explain(g *Group, nodes []*nodeLoad) (out Outcome) {
 			out.LacksResources = out.LacksResources || f.reserve != nil
 		}
 	}
-	if out.Reason = g.pinReason(nodes); out.Reason != "" {
+	if out.Reason = cmp.Or(g.storageReason(nodes), g.pinReason(nodes)); out.Reason != "" {
 		return out
 	}
 	out.Reason = fmt.Sprintf("no suitable node among %d (%s)", len(nodes), strings.Join(parts, ", "))

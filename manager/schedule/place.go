@@ -25,7 +25,14 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	if n <= 0 {
 		return Outcome{}
 	}
-	placed := b.placeAmong(g, make([]id.ID, 0, n), false)
+	placed := make([]id.ID, 0, n)
+	for _, node := range g.Preferred {
+		for l := b.byID[node]; l != nil && len(placed) < n && l.accepts(g, filters); {
+			l.assign(g)
+			placed = append(placed, node)
+		}
+	}
+	placed = b.placeAmong(g, placed, false)
 	if len(placed) < n && len(g.LastChoices) > 0 {
 		last := *g
 		last.counted = g.Starting

@@ -6,7 +6,7 @@
 // give equal placements.
 //
 // Filters first exclude nodes by state, availability, conditions, feature level, networks,
-// constraints, platforms, devices, pinned volumes, reservations, ports and replicas per node. Nodes on which the tasks
+// constraints, platforms, devices, pinned and cluster volumes, reservations, ports and replicas per node. Nodes on which the tasks
 // fail come last. The scheduler then prefers the branch
 // of the spread preferences with the fewest tasks, then the node with the fewest tasks of
 // the service, then the fewest tasks in total, then the smallest id. It considers
@@ -171,6 +171,12 @@ type Group struct {
 	Volumes []Volume
 	// DataNode has the data of the tasks in volumes without a pin, or is zero. GroupOf leaves the field empty.
 	DataNode id.ID
+	// Storage has the cluster volumes of the tasks. GroupOf leaves it and the next two fields empty.
+	Storage Storage
+	// Preferred are the nodes that Place tries first, in this order and whatever the spread.
+	Preferred []id.ID
+	// NeededOn has the nodes that get a task despite their availability, the constraints and a lack of disk space.
+	NeededOn map[id.ID]bool
 	// LastChoices are the nodes that get a task only if no other one does, each with the time of the last failure there.
 	// GroupOf leaves the field empty.
 	LastChoices map[id.ID]int64
@@ -276,14 +282,17 @@ func (g *Group) Refusal(n *Node) string {
 	return reason
 }
 
-// AcceptsOnReturn reports whether n gets no task of the group only because it is paused, shuts down or is not ready.
+// AcceptsOnReturn reports whether n gets no task of the group only because it is paused, shuts down, is not ready or
+// cannot get a cluster volume.
 func (g *Group) AcceptsOnReturn(n Node) bool {
 	refuses := g.Refusal(&n) != ""
 	n.State, n.Stopping = modelv1.NodeState_NODE_STATE_READY, false
 	if n.Availability == modelv1.Availability_AVAILABILITY_PAUSE {
 		n.Availability = modelv1.Availability_AVAILABILITY_ACTIVE
 	}
-	return refuses && g.Refusal(&n) == ""
+	later := *g
+	later.Storage = Storage{}
+	return refuses && later.Refusal(&n) == ""
 }
 
 // A Board is the scheduler's view of the cluster during one round of placements. It must

@@ -96,5 +96,6 @@ func nodeWith(nodes []*nodeLoad, x id.ID) *nodeLoad {
 // pinned volume can wait for the node instead, so it tries only if disk space is short.
 func (g *Group) toleratesCondition(n *Node) bool {
 	hasPin := slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
-	return g.DataNode == n.ID || hasPin && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+	onlyNode := hasPin || g.NeededOn[n.ID]
+	return g.DataNode == n.ID || onlyNode && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
 }

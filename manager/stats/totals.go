@@ -71,7 +71,7 @@ type ObjectCounts struct {
 	// Objects has the number of objects in each table.
 	Objects map[string]int
 	// Tasks counts by observed state, Nodes by state, Availability by availability. Tasks
-	// has "unknown" for tasks that had not ended when their node was lost.
+	// has "unknown" for tasks that had not ended when their node was lost. A task that waits for a cluster volume is "pending".
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
@@ -117,7 +117,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 			unknown++
 			continue
 		}
-		states[uint(t.Observed)/32%uint(len(states))]++
+		states[uint(countedState(snap, t))/32%uint(len(states))]++
 	}
 	c.Tasks["unknown"] = unknown
 	for value := range modelv1.TaskState_name {
