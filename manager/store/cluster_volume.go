@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/volumespec"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -39,11 +40,27 @@ func (s *Snapshot) ClusterVolumeByName(name string) *modelv1.ClusterVolume {
 	return nil
 }
 
+// ClusterVolumesByNode walks the cluster volumes that have an attachment to a node, by id. It reads all cluster volumes.
+func (s *Snapshot) ClusterVolumesByNode(node id.ID) iter.Seq[*modelv1.ClusterVolume] {
+	return func(yield func(*modelv1.ClusterVolume) bool) {
+		for v := range s.ClusterVolumes() {
+			if volumespec.AttachmentTo(v, node[:]) != nil && !yield(v) {
+				return
+			}
+		}
+	}
+}
+
+// TasksWithClusterVolumes walks the tasks that were placed with any cluster volume, including ended ones, by id.
+func (s *Snapshot) TasksWithClusterVolumes() iter.Seq[*Task] {
+	return s.state.tasks.run(taskWithClusterVolumes, &Task{}, func(*Task) bool { return true })
+}
+
 // TasksByClusterVolume walks the tasks that were placed with a cluster volume, including ended ones, by id. It reads all
 // tasks that have any cluster volume.
 func (s *Snapshot) TasksByClusterVolume(volume id.ID) iter.Seq[*Task] {
 	return func(yield func(*Task) bool) {
-		for t := range s.state.tasks.run(taskWithClusterVolumes, &Task{}, func(*Task) bool { return true }) {
+		for t := range s.TasksWithClusterVolumes() {
 			if slices.Contains(t.ClusterVolumes, volume) && !yield(t) {
 				return
 			}
@@ -64,25 +81,4 @@ func (tx *Tx) PutClusterVolume(v *modelv1.ClusterVolume) error {
 func (s *state) clusterVolume(key []byte) *modelv1.ClusterVolume {
 	v, _ := s.clusterVolumes.get(&modelv1.ClusterVolume{Id: key})
 	return v
-}
-
-func (s *state) putClusterVolume(v *modelv1.ClusterVolume) *Conflict {
-	if bad := checkID(KindClusterVolume, v.GetId()); bad != nil {
-		return bad
-	}
-	v.Meta = s.newMeta(s.clusterVolume(v.GetId()).GetMeta())
-	put(s, &s.clusterVolumes, v, Change{Kind: KindClusterVolume, Key: v.GetId()})
-	return nil
-}
-
-func (s *state) removeClusterVolume(key []byte) *Conflict {
-	v := s.clusterVolume(key)
-	if len(v.GetAttachments()) > 0 {
-		return conflictf(KindClusterVolume, key, "is attached to a node")
-	}
-	if v != nil {
-		drop(s, &s.clusterVolumes, v, Change{Kind: KindClusterVolume, Key: key})
-		s.dropClaimsOf(asID(key))
-	}
-	return nil
 }

@@ -120,6 +120,9 @@ func (s *state) putCluster(c *modelv1.Cluster) *Conflict {
 	s.setHistoryStart(old, c)
 	s.setFormerLeases(old, c)
 	s.replaceCluster(c)
+	if c.GetHistoryIndex() > old.GetHistoryIndex() {
+		s.restoreClusterVolumes()
+	}
 	return nil
 }
 
@@ -293,6 +296,9 @@ func (s *state) removeOwner(d *logv1.Delete) *Conflict {
 		}
 		if v := s.volumeOf(x); v != nil {
 			return conflictf(KindNode, d.GetKey(), "has the data of volume %s", v.GetName())
+		}
+		if bad := s.checkNoVolumeAttached(x); bad != nil {
+			return bad
 		}
 		running := s.runningOn(x)
 		if running != nil && !s.isCondemned(x) {

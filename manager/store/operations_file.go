@@ -61,6 +61,9 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 		f.Data, f.Number, f.First = old.GetData(), old.GetNumber(), old.GetFirst()
 	}
 	if f.GetRemoving() {
+		if bad := s.checkNoVolumeSecret(f.GetId()); bad != nil {
+			return bad
+		}
 		for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), asID(f.GetId()).String()+"/") {
 			if s.usesFile(s.service(c.GetOwner()), f.GetId()) {
 				return conflictf(kind, f.GetId(), "is in use by %s", asID(c.GetOwner()))
@@ -88,7 +91,7 @@ func (s *state) targetTemplate(svc *modelv1.Service) *modelv1.TaskTemplate {
 
 func fileChange(f *modelv1.File) Change { return Change{Kind: KindOfFile(f.GetKind()), Key: f.GetId()} }
 
-// removeFile deletes a secret or config and its name, unless a service uses it.
+// removeFile deletes a secret or config and its name, unless a service or a cluster volume uses it.
 func (s *state) removeFile(x id.ID) *Conflict {
 	f := s.file(x[:])
 	if f == nil {
@@ -97,6 +100,9 @@ func (s *state) removeFile(x id.ID) *Conflict {
 	kind := KindOfFile(f.GetKind())
 	for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), x.String()+"/") {
 		return conflictf(kind, x.Bytes(), "is in use by %s", asID(c.GetOwner()))
+	}
+	if bad := s.checkNoVolumeSecret(x.Bytes()); bad != nil {
+		return bad
 	}
 	drop(s, &s.files, f, fileChange(f))
 	s.dropClaimsOf(x)

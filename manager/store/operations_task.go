@@ -54,6 +54,9 @@ func (s *state) addTask(t *Task, volumes []*modelv1.Volume) *Conflict {
 	}
 	t.CreatedIndex, t.DecidedIndex = s.index, s.index
 	t.CreatedAt, t.DesiredAt = s.now, s.now
+	if c := s.useClusterVolumes(t); c != nil {
+		return c
+	}
 	s.setTask(t, s.now, taskChange(t, nil))
 	return nil
 }
@@ -193,6 +196,9 @@ func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 		}
 		t.Node, t.Attachments, t.ClusterVolumes, t.DecidedIndex, changed = node, d.attachments, d.clusterVolumes, s.index, true
 		if c := s.useVolumes(&t, d.volumes); c != nil {
+			return c
+		}
+		if c := s.useClusterVolumes(&t); c != nil {
 			return c
 		}
 		if t.Observed < taskstate.Assigned {

@@ -72,6 +72,8 @@ func (s *state) putVolume(v *modelv1.Volume) *Conflict {
 		return conflictf(KindVolume, v.GetId(), "has no name")
 	case other != nil && !bytes.Equal(other.GetId(), v.GetId()):
 		return conflictf(KindVolume, other.GetId(), "already has the name %s", v.GetName())
+	case snap.ClusterVolumeByName(v.GetName()) != nil:
+		return conflictf(KindVolume, v.GetId(), "has the name of cluster volume %s", v.GetName())
 	case old != nil && old.GetName() != v.GetName():
 		return conflictf(KindVolume, v.GetId(), "has a name that cannot change")
 	case moved && (v.GetMove() != nil || !IsMoving(old, time.Unix(0, s.now)) || !bytes.Equal(old.GetMove().GetTo(), v.GetNode())):

@@ -117,7 +117,7 @@ func (s *state) findVolume(n *modelv1.Node, name string, x []byte, first bool) {
 	replaced := newer && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && featurelevel.OfCluster(s.cluster) >= featurelevel.Third
 	switch {
 	case v == nil && s.volume(x) == nil:
-		// A conflict means that the id is invalid. The node then keeps the data, and no task gets it.
+		// A conflict means that the id is invalid, or that a cluster volume has the name. The node then keeps the data, and no task gets it.
 		_ = s.putVolume(&modelv1.Volume{Id: x, Name: name, Node: n.GetId(), Used: true, Found: true})
 	case v == nil || bytes.Equal(v.GetNode(), n.GetId()):
 	case moved && !v.GetMoved() && s.hasLost(v):
