@@ -1,0 +1,66 @@
+package clustervolume
+
+import (
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// ControllerService returns the service whose target revision declares the controller plugin of a driver, or nil. A service
+// that is being removed does not count.
+func ControllerService(snap *store.Snapshot, driver string) *modelv1.Service {
+	return serviceOf(snap, driver, (*modelv1.ContainerSpec).GetCsiController)
+}
+
+// NodeService is [ControllerService] for the node plugin.
+func NodeService(snap *store.Snapshot, driver string) *modelv1.Service {
+	return serviceOf(snap, driver, (*modelv1.ContainerSpec).GetCsiNode)
+}
+
+func serviceOf(snap *store.Snapshot, driver string, role func(*modelv1.ContainerSpec) string) *modelv1.Service {
+	if driver == "" {
+		return nil
+	}
+	for svc := range snap.Services() {
+		if !svc.GetRemoving() && role(containerOf(snap, asID(svc.GetId()), svc.GetTarget())) == driver {
+			return svc
+		}
+	}
+	return nil
+}
+
+// Controllers returns the tasks that the leader may call for a driver: the running tasks of its [ControllerService] on ready
+// nodes, by slot and age. The description of a node has no part in that, so a worker cannot attract calls with secrets.
+func Controllers(snap *store.Snapshot, driver string) (tasks []*store.Task) {
+	for t := range snap.TasksByService(asID(ControllerService(snap, driver).GetId())) {
+		runs := t.Observed == taskstate.Running && t.HoldsReplica() && isReady(snap.Node(t.Node))
+		if runs && containerOf(snap, t.Service, t.Revision).GetCsiController() == driver {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+// NameInDriver returns the name under which the driver creates a volume. A later volume with the same name in the swarm has
+// another one, so it never gets the old data.
+func NameInDriver(v *modelv1.ClusterVolume) string { return "skep-" + asID(v.GetId()).String() }
+
+// IsLost reports whether a node is down, or was removed so that n is nil.
+func IsLost(n *modelv1.Node) bool {
+	return n == nil || n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
+}
+
+func isReady(n *modelv1.Node) bool {
+	return n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
+}
+
+func containerOf(snap *store.Snapshot, service id.ID, revision uint64) *modelv1.ContainerSpec {
+	return snap.Revision(service, revision).GetTemplate().GetContainer()
+}
+
+// asID converts an id of the state, which the store has checked. It returns zero for nil.
+func asID(b []byte) id.ID {
+	x, _ := id.FromBytes(b)
+	return x
+}

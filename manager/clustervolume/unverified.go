@@ -1,0 +1,88 @@
+package clustervolume
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// hasReported reports whether the description of n is from this history. Until the node has applied its assignments, it can
+// still mount a volume under an attachment of the former one. An older agent mounts none.
+func hasReported(snap *store.Snapshot, n *modelv1.Node) bool {
+	if c := snap.Cluster(); c.GetHistoryIndex() == 0 || bytes.Equal(n.GetDescription().GetHistory(), c.GetHistory()) {
+		return true
+	}
+	return n.GetDescription().GetFeatureLevel() < featurelevel.Fifth && !snap.AwaitsVolumes(n)
+}
+
+// A survey lists the nodes that can have a mount of an unverified volume.
+type survey struct {
+	// mounted has the nodes that report a mount. silent has those that have not reported, or were lost with a mount.
+	mounted, silent []id.ID
+}
+
+func (s survey) isUnmounted() bool { return len(s.mounted)+len(s.silent) == 0 }
+
+func (v *volume) survey() (s survey) {
+	for n := range v.snap.Nodes() {
+		switch mounted := v.report(n).GetMounted(); {
+		case n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING && n.GetDescription() == nil:
+		case !hasReported(v.snap, n), mounted && IsLost(n):
+			s.silent = append(s.silent, asID(n.GetId()))
+		case mounted:
+			s.mounted = append(s.mounted, asID(n.GetId()))
+		}
+	}
+	for _, a := range v.GetAttachments() {
+		if v.node(a) == nil && !a.GetHostOff() {
+			s.silent = append(s.silent, asID(a.GetNode()))
+		}
+	}
+	if v.GetSilentHostsOff() {
+		s.silent = nil
+	}
+	return s
+}
+
+// verify ends the mark if only the recorded attachment is mounted. Before UnpublishAll it makes that attachment DETACHING, so
+// that a node which returns during the calls cannot verify it.
+func (v *volume) verify(next *modelv1.ClusterVolume) {
+	s := v.survey()
+	for _, a := range next.GetAttachments() {
+		switch {
+		case s.isUnmounted():
+			a.State = volumespec.Detaching
+		case a.GetState() != volumespec.Detaching && v.reportOf(a).GetMounted() && !v.isMountedElsewhere(a):
+			next.Unverified, next.SilentHostsOff = false, false
+		}
+	}
+}
+
+func (v *volume) isMountedElsewhere(a *modelv1.VolumeAttachment) bool {
+	for n := range v.snap.Nodes() {
+		off := IsLost(n) && v.GetSilentHostsOff()
+		if !off && !bytes.Equal(n.GetId(), a.GetNode()) && v.report(n).GetMounted() {
+			return true
+		}
+	}
+	return false
+}
+
+// driverNodeIDs returns the driver's ids of all known nodes that can reach the volume.
+func (v *volume) driverNodeIDs() (names []string) {
+	for _, a := range v.GetAttachments() {
+		names = append(names, a.GetDriverNodeId())
+	}
+	for n := range v.snap.Nodes() {
+		if p := v.plugin(n); p.GetNodeId() != "" && volumespec.InTopology(p, v.GetInfo().GetTopology()) {
+			names = append(names, p.GetNodeId())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
