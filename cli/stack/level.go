@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"slices"
 
 	"github.com/containerd/errdefs"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -30,6 +32,13 @@ func levelNeeds(s stackspec.Service) (needs []levelNeed) {
 	}
 	if s.Template.GetContainer().GetHealth().GetProbe() != nil {
 		needs = append(needs, levelNeed{featurelevel.Fifth, "health-http or health-tcp", s.Path.With("x-skep")})
+	}
+	c := s.Template.GetContainer()
+	if c.GetCsiNode() != "" || c.GetCsiController() != "" {
+		needs = append(needs, levelNeed{featurelevel.Fifth, "a CSI driver", s.Path.With("x-skep")})
+	}
+	if slices.ContainsFunc(c.GetMounts(), volumespec.IsCluster) {
+		needs = append(needs, levelNeed{featurelevel.Fifth, "a cluster volume", s.Path.With("volumes")})
 	}
 	return needs
 }

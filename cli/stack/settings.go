@@ -71,6 +71,8 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.FileReference.template":     hidden,
 
 	"skep.model.v1.ContainerSpec.no_new_privileges": "security_opt.no-new-privileges",
+	"skep.model.v1.ContainerSpec.csi_node":          "x-skep.csi-node",
+	"skep.model.v1.ContainerSpec.csi_controller":    "x-skep.csi-controller",
 }
 
 // settingsOf returns the settings of a spec or a template.

@@ -9,13 +9,14 @@ import (
 	"strconv"
 
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, exclusive, health-http, health-tcp and identity"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-http, health-tcp and identity"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -27,6 +28,10 @@ func (t *translator) setExtension(out *Service, value any) {
 		switch at, text := out.Path.With(ownKey, key), fmt.Sprint(own[key]); key { // a variable gives a text
 		case "canary":
 			out.Canaries = t.canaries(at, out.Spec, text)
+		case "csi-controller":
+			out.Template.Container.CsiController = t.csiDriver(at, own[key])
+		case "csi-node":
+			out.Template.Container.CsiNode = t.csiDriver(at, own[key])
 		case "exclusive":
 			out.Spec.Exclusive = choose(t, at, text, map[string]bool{"true": true, "false": false})
 			out.NotExclusive = text == "false"
@@ -47,6 +52,15 @@ func (t *translator) checkExtensionPlace(at Path, extensions reflect.Value) {
 	if len(at) > 2 && extensions.MapIndex(reflect.ValueOf(ownKey)).IsValid() {
 		t.unsupported(at.With(ownKey), "want it directly below the service, beside image")
 	}
+}
+
+func (t *translator) csiDriver(at Path, value any) string {
+	name, _ := value.(string)
+	if volumespec.ValidateCSIDriver(name) != nil {
+		t.fault(at, "want the name of a CSI driver, such as nfs.csi.k8s.io")
+		return ""
+	}
+	return name
 }
 
 func (t *translator) canaries(at Path, spec *modelv1.ServiceSpec, text string) uint64 {

@@ -51,8 +51,12 @@ func (t *translator) mount(at Path, v types.ServiceVolumeConfig) *modelv1.Mount 
 	case types.VolumeTypeVolume, "":
 		out.Type = modelv1.MountType_MOUNT_TYPE_VOLUME
 		t.volume(at, out, v)
+	case types.VolumeTypeCluster:
+		out.Type = modelv1.MountType_MOUNT_TYPE_CLUSTER
+		t.checkKeys(at.With("volume"), v.Volume, "", nil)
+		out.Source = t.clusterVolume(at, v.Source)
 	default:
-		t.fault(at, "type %q: want bind, tmpfs or volume", v.Type)
+		t.fault(at, "type %q: want bind, cluster, tmpfs or volume", v.Type)
 	}
 	return out
 }
@@ -82,13 +86,32 @@ func (t *translator) volume(at Path, out *modelv1.Mount, v types.ServiceVolumeCo
 	}
 }
 
+// clusterVolumeHint is the way to a cluster volume. No stack owns one, so that no command for stacks deletes a disk.
+const clusterVolumeHint = `create a cluster volume with "ctl volume create --driver", declare it with external: true, and mount it with type: cluster`
+
+// clusterVolume returns the name of the cluster volume with a key.
+func (t *translator) clusterVolume(at Path, key string) string {
+	declared := t.project.Volumes[key]
+	switch {
+	case strings.HasPrefix(key, "group:"):
+		t.fault(at, "groups of volumes are not supported; give each replica an external volume with name: data-{{.Task.Slot}}")
+	case !bool(declared.External):
+		t.fault(at, "volume %q is not declared as external; %s", key, clusterVolumeHint)
+	}
+	return t.name(declared.Name, key, true)
+}
+
 // checkVolumes checks the declarations of volumes once, although several services may use them.
 func (t *translator) checkVolumes() {
 	for _, key := range slices.Sorted(maps.Keys(t.project.Volumes)) {
 		at, v := Path{"volumes", key}, t.project.Volumes[key]
 		t.checkKeys(at, v, "name driver driver_opts external labels", nil)
+		if _, ok := v.Extensions["x-cluster-spec"]; ok {
+			t.fault(at.With("x-cluster-spec"), "not supported; %s", clusterVolumeHint)
+			continue
+		}
 		if v.Driver != "" && v.Driver != volumespec.LocalDriver {
-			t.unsupported(at.With("driver"), "%q: want local, the only driver, which keeps the data on one node", v.Driver)
+			t.unsupported(at.With("driver"), "%q: want local, which keeps the data on one node; or %s", v.Driver, clusterVolumeHint)
 			if len(v.DriverOpts) > 0 && t.ignores(at.With("driver")) {
 				t.warn(at.With("driver_opts"), "no effect: they are options of the driver %s", v.Driver)
 			}

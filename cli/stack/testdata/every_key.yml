@@ -74,6 +74,12 @@ services:
   db:
     image: db:1
     x-skep: {exclusive: true}
+    volumes:
+      - {type: cluster, source: disk, target: /data}
+  disks:
+    image: driver:1
+    x-skep: {csi-node: disks.example.com, csi-controller: disks.example.com}
+    deploy: {mode: global}
   migrate:
     image: migrate:1
     deploy: {mode: replicated-job, replicas: 2}
@@ -82,6 +88,7 @@ services:
     deploy: {mode: global-job}
 volumes:
   data: {driver: local, driver_opts: {type: tmpfs, device: tmpfs}}
+  disk: {external: true}
 secrets:
   key: {external: true}
 configs:
