@@ -37,8 +37,8 @@ func TestVolumesOfAllNodes(t *testing.T) {
 	check(t, run("volume unpin db"), 0, "db\n", "its data stays on node "+second)
 	check(t, run("volume create --label tier=db -o pin=true --node x cache"), 0, "cache\n")
 	check(t, run("volume create --opt size cache"), 2, "", `--opt "size": want KEY=VALUE`)
-	check(t, run("volume create -d rexray cache"), 2, "", "want local, the only driver")
-	check(t, run("volume create --sharing all cache"), 2, "", "--sharing: volumes of CSI plugins are not supported")
+	check(t, run("volume create -d rexray/ebs cache"), 2, "", `CSI driver "rexray/ebs": want a name like`)
+	check(t, run("volume create --sharing all cache"), 2, "", "--sharing is only for cluster volumes")
 	check(t, run("volume create a b"), 2, "", "want one name, got 2")
 	check(t, run("volume rm"), 2, "", "volume rm: no volume given")
 	s.VolumeWarnings = []string{"node dev04 is down: no heartbeat"}

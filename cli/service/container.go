@@ -42,6 +42,8 @@ type containerSpec struct {
 	Devices         []device          `json:",omitempty"`
 	Secrets         []secretReference `json:",omitempty"`
 	Configs         []configReference `json:",omitempty"`
+	CSINode         string            `json:",omitempty"`
+	CSIController   string            `json:",omitempty"`
 }
 
 type privileges struct {
@@ -139,6 +141,7 @@ func newContainer(t *modelv1.TaskTemplate) containerSpec {
 		StopSignal: c.GetStopSignal(), StopGracePeriod: time.Duration(c.GetStopGracePeriod()).Truncate(time.Microsecond), // 1 ns: none
 		TTY: c.GetTty(), Init: c.GetInit(), ReadOnly: c.GetReadOnly(), Hosts: c.GetHosts(), Sysctls: c.GetSysctls(),
 		CapabilityAdd: c.GetCapAdd(), CapabilityDrop: c.GetCapDrop(), OomScoreAdj: c.GetOomScoreAdj(),
+		CSINode: c.GetCsiNode(), CSIController: c.GetCsiController(),
 		Privileges:  privileges{noNewPrivileges(t)},
 		Healthcheck: newHealthcheck(c.GetHealth()),
 		DNSConfig:   dnsConfig{c.GetDns().GetNameservers(), c.GetDns().GetSearch(), c.GetDns().GetOptions()},

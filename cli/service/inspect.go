@@ -128,6 +128,8 @@ func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 			det.Field("Init", "true")
 		}
 		det.Field("User", c.GetUser())
+		det.Field("CSI Node", c.GetCsiNode())
+		det.Field("CSI Controller", c.GetCsiController())
 		if containerspec.HasPrivateUsers(t) {
 			det.Field("User Namespace", containerspec.UsernsName(c.GetUserns()))
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -72,11 +73,14 @@ func update(s *iostreams.Streams) *cli.Command {
 // checkFeatureLevel refuses flags that need a higher feature level than the swarm has.
 func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	for _, text := range append(c.StringSlice("mount"), c.StringSlice("mount-add")...) {
-		if m, err := spec.ParseMount(text); err == nil && m.GetVolumeSnapshot() != nil {
+		switch m, _ := spec.ParseMount(text); { // the caller has reported its faults
+		case volumespec.IsCluster(m):
+			return conn.NeedFeatureLevel(ctx, api, "a cluster volume", featurelevel.Fifth)
+		case m.GetVolumeSnapshot() != nil:
 			return conn.NeedFeatureLevel(ctx, api, "volume-snapshot", featurelevel.Fifth)
 		}
 	}
-	for _, name := range []string{"health-http", "health-tcp"} {
+	for _, name := range []string{"health-http", "health-tcp", "csi-node", "csi-controller"} {
 		if c.String(name) != "" {
 			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fifth)
 		}

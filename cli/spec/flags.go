@@ -119,6 +119,8 @@ func commonFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "read-only", Usage: "make the root file system read-only"},
 		&cli.BoolFlag{Name: "no-new-privileges", Usage: "let no program gain privileges from setuid, setgid or file capabilities, as sudo does"},
 		text("userns", "the user namespace, a `MODE`: with private, each container has user ids of its own, and its root is an unprivileged user on the node; with host, it is root on the node (default: that of the swarm, or private in a team)"),
+		text("csi-node", "run the node plugin of the CSI driver `NAME`; the containers get all rights on their hosts"),
+		text("csi-controller", "run the controller plugin of the CSI driver `NAME`"),
 		&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "give the container a terminal"},
 		&cli.BoolFlag{Name: "init", Usage: "run an init process in the container, which forwards signals to the command and removes ended processes without a parent"},
 		&cli.BoolFlag{Name: "no-resolve-image", Usage: "store the image as typed, without the digest that its tag has now"},

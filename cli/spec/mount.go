@@ -167,11 +167,11 @@ func mountType(value string) (modelv1.MountType, error) {
 	case "image":
 		return 0, iostreams.WithHint(errors.New("type image is not supported"), "copy the files into the image of the service, or add them with --config")
 	case "cluster":
-		return 0, iostreams.WithHint(errors.New("type cluster is not supported"), "mount network storage with type=volume,volume-opt=type=nfs, or mount it on the nodes and use type=bind")
+		return modelv1.MountType_MOUNT_TYPE_CLUSTER, nil
 	case "npipe":
 		return 0, iostreams.WithHint(errors.New("type npipe exists only on Windows"), "mount a unix socket with type=bind")
 	}
-	return 0, fmt.Errorf("type %s: want bind, tmpfs or volume", quote(value))
+	return 0, fmt.Errorf("type %s: want bind, cluster, tmpfs or volume", quote(value))
 }
 
 func mountBool(key, value string, given bool) (bool, error) {
@@ -228,6 +228,10 @@ func checkMount(m *modelv1.Mount, kinds map[string]bool) error {
 		return fmt.Errorf("source %s: a bind mount requires an absolute path", quote(m.Source))
 	case tmpfs && m.Source != "":
 		return errors.New("a tmpfs has no source")
+	case volumespec.IsCluster(m) && m.Source == "":
+		return errors.New("source is missing: want the name of a cluster volume")
+	case volumespec.IsCluster(m) && strings.HasPrefix(m.Source, "group:"):
+		return iostreams.WithHint(errors.New("groups of volumes are not supported"), "give each replica a volume with source=data-{{.Task.Slot}}")
 	case kinds["bind"] && !bind:
 		return errors.New("bind options require type=bind")
 	case m.BindRecursion > modelv1.BindRecursion_BIND_RECURSION_DISABLED && !m.ReadOnly:

@@ -260,6 +260,8 @@ func (p *parser) container(c *modelv1.ContainerSpec) {
 	set(p, &c.ReadOnly, "read-only", p.f.Bool)
 	set(p, &c.NoNewPrivileges, "no-new-privileges", p.f.Bool)
 	setEnum(p, &c.Userns, "userns", containerspec.UsernsModes, "private or host")
+	set(p, &c.CsiNode, "csi-node", p.f.String)
+	set(p, &c.CsiController, "csi-controller", p.f.String)
 	set(p, &c.Tty, "tty", p.f.Bool)
 	set(p, &c.Init, "init", p.f.Bool)
 	c.Health = p.health(c.Health)

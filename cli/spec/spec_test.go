@@ -219,18 +219,18 @@ func TestInvalidFlagsAreReportedTogether(t *testing.T) {
 func TestRefusedValuesHaveAHint(t *testing.T) {
 	t.Parallel()
 	for flag, want := range map[string]string{
-		"log-driver=syslog":                   "log shipper",
-		"log-opt=syslog-address=udp://x":      "log shipper",
-		"log-opt=compress=true":               "max-size and max-file",
-		"log-opt=Mode=non-blocking":           "omit it",
-		"log-opt=env=HOME":                    "--container-label",
-		"publish=80/SCTP":                     "--network host",
-		"mount=type=image,target=/x":          "--config",
-		"mount=target=/x,image-subpath=a":     "--config",
-		"mount=type=cluster,target=/x":        "volume-opt=type=nfs",
-		"mount=type=npipe,target=/x":          "type=bind",
-		"network=name=front,driver-opt=mtu=1": "--sysctl",
-		"network=name=front,ip=192.0.2.1":     "alias=NAME",
+		"log-driver=syslog":                     "log shipper",
+		"log-opt=syslog-address=udp://x":        "log shipper",
+		"log-opt=compress=true":                 "max-size and max-file",
+		"log-opt=Mode=non-blocking":             "omit it",
+		"log-opt=env=HOME":                      "--container-label",
+		"publish=80/SCTP":                       "--network host",
+		"mount=type=image,target=/x":            "--config",
+		"mount=target=/x,image-subpath=a":       "--config",
+		"mount=type=cluster,src=group:a,dst=/x": "{{.Task.Slot}}",
+		"mount=type=npipe,target=/x":            "type=bind",
+		"network=name=front,driver-opt=mtu=1":   "--sysctl",
+		"network=name=front,ip=192.0.2.1":       "alias=NAME",
 	} {
 		_, _, err := spec.Create(flagList{flag}, host, []string{"alpine"})
 		e, ok := errors.AsType[*iostreams.Error](err)

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -12,33 +13,32 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// unsupported lists the flags of Docker that Skep refuses. They are for volumes of CSI plugins.
-var unsupported = []string{
-	"availability", "group", "limit-bytes", "required-bytes", "scope", "secret", "sharing", "topology-preferred", "topology-required", "type",
-}
-
 func create(s *iostreams.Streams) *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "node", Value: "self", Usage: "create the volume on `NODE`", DefaultText: "self, the node that runs the command"},
-		&cli.StringFlag{Name: "driver", Aliases: []string{"d"}, Value: driver, Usage: "use `DRIVER`; local is the only one"},
-		&cli.StringSliceFlag{Name: "opt", Aliases: []string{"o"}, KeepSpace: true, Usage: "set the option `KEY=VALUE`: type, device and o mount a file system, pin=true keeps the tasks of the volume on its node"},
+		&cli.StringFlag{Name: "driver", Aliases: []string{"d"}, Value: driver, Usage: "use `DRIVER`: local, or the name of a CSI driver for a cluster volume"},
+		&cli.StringSliceFlag{Name: "opt", Aliases: []string{"o"}, KeepSpace: true, Usage: "set the option `KEY=VALUE`: type, device and o mount a file system, pin=true keeps the tasks of the volume on its node; a CSI driver has its own options"},
 		&cli.StringSliceFlag{Name: "label", KeepSpace: true, Usage: "add the label `KEY=VALUE` to the volume"},
-		conn.TimeoutFlag(conn.AnswerTimeout),
 	}
-	for _, name := range unsupported {
-		flags = append(flags, &cli.StringSliceFlag{Name: name, Hidden: true})
+	for _, f := range unsupported {
+		flags = append(flags, &cli.StringSliceFlag{Name: f.name, Hidden: true})
 	}
 	return &cli.Command{
 		Name:        "create",
-		Usage:       "create a volume on a node",
+		Usage:       "create a volume on a node, or a cluster volume",
 		ArgsUsage:   "[NAME]",
-		Description: "A service creates its volumes by itself: this command is for volumes with options, and for data that a node already has.",
-		Flags:       flags,
+		Description: "A service creates its local volumes by itself: this command is for cluster volumes, for volumes with options, and for data that a node already has.",
+		Flags:       slices.Concat(flags, clusterFlags(), waitFlags()),
 		Before: func(c *cli.Context) error {
-			_, err := request(c)
-			return err
+			if c.Args().Len() > 1 {
+				return iostreams.WithHint(iostreams.UsageError("volume create: want one name, got %d", c.Args().Len()), objects.Usage(c))
+			}
+			return refuseUnsupported(c)
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+			if !strings.EqualFold(c.String("driver"), driver) {
+				return createCluster(ctx, c, api)
+			}
 			req, err := request(c)
 			if err != nil {
 				return err
@@ -54,18 +54,12 @@ func create(s *iostreams.Streams) *cli.Command {
 	}
 }
 
-// request returns the volume that the command line describes.
+// request returns the local volume that the command line describes.
 func request(c *cli.Context) (*controlv1.CreateVolumeRequest, error) {
-	if c.Args().Len() > 1 {
-		return nil, iostreams.WithHint(iostreams.UsageError("volume create: want one name, got %d", c.Args().Len()), objects.Usage(c))
-	}
-	for _, name := range unsupported {
-		if c.IsSet(name) {
-			return nil, iostreams.WithHint(iostreams.UsageError("--%s: volumes of CSI plugins are not supported by this version", name), "omit --"+name)
+	for _, f := range clusterFlags() {
+		if name := f.Names()[0]; c.IsSet(name) {
+			return nil, iostreams.WithHint(iostreams.UsageError("--%s is only for cluster volumes", name), "name a CSI driver with --driver, or omit --"+name)
 		}
-	}
-	if d := c.String("driver"); !strings.EqualFold(d, driver) {
-		return nil, iostreams.WithHint(iostreams.UsageError("--driver %q: want local, the only driver", d), "omit --driver")
 	}
 	req := &controlv1.CreateVolumeRequest{RequestId: conn.RequestID(), Name: strings.TrimSpace(c.Args().First()), Node: c.String("node")}
 	var err error

@@ -30,6 +30,8 @@ type object struct {
 	Services   []string     `json:",omitempty"`
 	Fault      string       `json:",omitempty"`
 	Backup     *backupState `json:",omitempty"`
+
+	ClusterVolume *clusterObject `json:",omitempty"`
 }
 
 type backupState struct {
@@ -55,22 +57,49 @@ func newObject(view *controlv1.VolumeView) object {
 	}
 }
 
+// An anyVolume is a local volume or a cluster volume. The other field is nil.
+type anyVolume struct {
+	local   *controlv1.VolumeView
+	cluster *controlv1.ClusterVolumeView
+}
+
+func (v anyVolume) object() any {
+	if v.cluster != nil {
+		return newClusterObject(v.cluster)
+	}
+	return newObject(v.local)
+}
+
+func (v anyVolume) pretty() *formatter.Details {
+	if v.cluster != nil {
+		return prettyCluster(v.cluster)
+	}
+	return pretty(v.local)
+}
+
 func inspect(s *iostreams.Streams) *cli.Command {
-	return objects.Inspect[*controlv1.VolumeView]{
-		Usage: "show details of volumes", ArgsUsage: "VOLUME|NODE/VOLUME...", Before: requireVolume, Pretty: pretty,
-		Object: func(v *controlv1.VolumeView) any { return newObject(v) },
-		GetAll: getAll,
+	return objects.Inspect[anyVolume]{
+		Usage: "show details of volumes", ArgsUsage: "VOLUME|NODE/VOLUME...", Before: requireVolume,
+		Pretty: anyVolume.pretty, Object: anyVolume.object, GetAll: getAll,
 	}.Command(s)
 }
 
-// getAll reads the volumes at the same time, because each read waits for nodes.
-func getAll(ctx context.Context, api *conn.Conn, refs []string) (views []conn.Result[*controlv1.VolumeView]) {
-	var requests []*controlv1.GetVolumeRequest
+// getAll prefers cluster volumes. It reads the volumes at the same time, because each read of a local one waits for nodes.
+func getAll(ctx context.Context, api *conn.Conn, refs []string) (views []conn.Result[anyVolume]) {
+	var cluster []*controlv1.GetClusterVolumeRequest
 	for _, ref := range refs {
-		requests = append(requests, &controlv1.GetVolumeRequest{Ref: ref})
+		cluster = append(cluster, &controlv1.GetClusterVolumeRequest{Ref: ref})
 	}
-	for _, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.GetVolume, requests) {
-		views = append(views, conn.Result[*controlv1.VolumeView]{Answer: r.Answer.GetVolume(), Err: explainOldManager(r.Err)})
+	var local []*controlv1.GetVolumeRequest
+	var places []int // of local in refs
+	for i, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.GetClusterVolume, cluster) {
+		views = append(views, conn.Result[anyVolume]{Answer: anyVolume{cluster: r.Answer.GetVolume()}, Err: r.Err})
+		if meansLocal(r.Err) {
+			local, places = append(local, &controlv1.GetVolumeRequest{Ref: refs[i]}), append(places, i)
+		}
+	}
+	for i, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.GetVolume, local) {
+		views[places[i]] = conn.Result[anyVolume]{Answer: anyVolume{local: r.Answer.GetVolume()}, Err: explainOldManager(r.Err)}
 	}
 	return views
 }

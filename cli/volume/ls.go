@@ -20,10 +20,12 @@ var table = formatter.Table{
 		{Field: "Driver", Header: "DRIVER"}, {Field: "Name", Header: "VOLUME NAME"}, {Field: "Node", Header: "NODE"}, {Field: "Pinned", Header: "PINNED"},
 		{Field: "Services", Header: "SERVICES"}, {Field: "Size", Header: "SIZE"}, {Field: "Mountpoint", Header: "MOUNTPOINT"}, {Field: "Scope", Header: "SCOPE"},
 		{Field: "Labels", Header: "LABELS"}, {Field: "Fault", Header: "FAULT"}, {Field: "Ref", Header: "VOLUME"}, {Field: "Backup", Header: "BACKUP"},
+		{Field: "State", Header: "STATE"}, {Field: "Tasks", Header: "HELD BY"}, {Field: "Next", Header: "NEXT STEP"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.Driver}}", DropOrder: 1}, {Text: "{{.Name}}", MinWidth: 12}, {Text: "{{.Node}}"}, {Text: "{{.Pinned}}", DropOrder: 2}, {Text: "{{.Services}}", DropOrder: 3},
 		{Text: "{{.Backup}}", DropOrder: 4},
+		{Text: "{{.State}}", OnlyWith: "State"}, {Text: "{{.Tasks}}", OnlyWith: "Tasks", MinWidth: 12}, {Text: "{{.Next}}", OnlyWith: "Next", DropOrder: 5},
 	},
 	Quiet: "Ref",
 }
@@ -32,9 +34,9 @@ func ls(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:    "ls",
 		Aliases: []string{"list"},
-		Usage:   "list the volumes of all nodes",
+		Usage:   "list the volumes of all nodes, and the cluster volumes",
 		Flags: append(formatter.Volumes.ListFlags(), &cli.BoolFlag{Name: "size", Usage: "also measure how much space the volumes take: field Size of --format"},
-			conn.StaleFlag(), conn.TimeoutFlag(conn.TaskTimeout)),
+			&cli.BoolFlag{Name: "cluster", Usage: "list only the cluster volumes"}, conn.StaleFlag(), conn.TimeoutFlag(conn.TaskTimeout)),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			filter, err := formatter.Volumes.Read(c)
 			if err != nil {
@@ -44,25 +46,76 @@ func ls(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			volumes, err := list(ctx, s, api, filter, c.Bool("size"))
+			l := listing{api: api, filter: filter, filterTexts: c.StringSlice("filter"), selected: selected, look: formatter.OptionsFrom(s, c), sizes: c.Bool("size")}
+			if !c.Bool("cluster") {
+				return l.printAll(ctx)
+			}
+			cluster, err := l.clusterRows(ctx)
 			if err != nil {
 				return err
 			}
-			look, all := formatter.OptionsFrom(s, c), slices.Clone(volumes)
-			if printsRefs := look.Quiet || look.Format != ""; printsRefs && len(filter.GetNodes())+len(filter.GetLabels()) > 0 {
-				if all, _, err = conn.ListVolumes(ctx, api, &controlv1.Filter{Names: filter.GetNames()}, false); err != nil {
-					return err
-				}
-			}
-			volumes = slices.DeleteFunc(volumes, func(v *controlv1.VolumeView) bool {
-				return !selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(v, c.StringSlice("filter"))
-			})
-			if c.Bool("size") && look.Format == "" && !look.Quiet {
-				look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}"
-			}
-			return table.Print(s.Out, look, rows(volumes, all, c.Bool("size")))
+			return clusterTable.Print(s.Out, l.look, cluster)
 		}),
 	}
+}
+
+// A listing is one run of "volume ls". The managers apply filter, and ctl applies filterTexts and selected.
+type listing struct {
+	api         *conn.Conn
+	filter      *controlv1.Filter
+	filterTexts []string
+	selected    func(name string, labels map[string]string) bool
+	look        formatter.Options
+	sizes       bool
+}
+
+// printAll prints the local volumes, and then the cluster volumes.
+func (l listing) printAll(ctx context.Context) error {
+	volumes, err := list(ctx, l.api.Streams(), l.api, l.filter, l.sizes)
+	if err != nil {
+		return err
+	}
+	sameName, err := l.countNames(ctx, volumes)
+	if err != nil {
+		return err
+	}
+	cluster, err := l.clusterRows(ctx)
+	if err != nil && !meansLocal(err) {
+		return err
+	}
+	volumes = slices.DeleteFunc(volumes, func(v *controlv1.VolumeView) bool {
+		return !l.selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(driver, len(v.GetServices()) == 0, l.filterTexts)
+	})
+	if l.sizes && l.look.Format == "" && !l.look.Quiet {
+		l.look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}"
+	}
+	return table.Print(l.api.Streams().Out, l.look, append(rows(volumes, sameName, l.sizes), cluster...))
+}
+
+// countNames returns how many volumes have each name, if the output can contain references. It also counts those that a
+// filter has left out of local: the name alone can refer to one of them.
+func (l listing) countNames(ctx context.Context, local []*controlv1.VolumeView) (map[string]int, error) {
+	if !l.look.Quiet && l.look.Format == "" {
+		return nil, nil
+	}
+	byName := &controlv1.Filter{Names: l.filter.GetNames()}
+	cluster, err := conn.ListClusterVolumes(ctx, l.api, byName)
+	if err != nil && !meansLocal(err) {
+		return nil, err
+	}
+	if len(l.filter.GetNodes())+len(l.filter.GetLabels()) > 0 {
+		if local, _, err = conn.ListVolumes(ctx, l.api, byName, false); err != nil {
+			return nil, err
+		}
+	}
+	counts := make(map[string]int)
+	for _, v := range local {
+		counts[v.GetVolume().GetName()]++
+	}
+	for _, v := range cluster {
+		counts[nameOf(v)]++
+	}
+	return counts, nil
 }
 
 // list returns the volumes by name and node. It prints a warning for each node that has not answered.
@@ -84,17 +137,17 @@ func list(ctx context.Context, s *iostreams.Streams, api *conn.Conn, filter *con
 
 // passes reports whether a volume matches the filters that ctl applies itself. One value of each key must
 // match.
-func passes(v *controlv1.VolumeView, filters []string) bool {
+func passes(driverName string, dangling bool, filters []string) bool {
 	matched := make(map[string]bool)
 	for _, text := range filters {
 		key, value, _ := strings.Cut(strings.ToLower(text), "=")
 		key, value = strings.TrimSpace(key), strings.TrimSpace(value)
 		switch key {
 		case "driver":
-			matched[key] = matched[key] || value == driver
+			matched[key] = matched[key] || strings.EqualFold(value, driverName)
 		case "dangling":
 			unused := value == "true" || value == "1"
-			matched[key] = matched[key] || unused == (len(v.GetServices()) == 0)
+			matched[key] = matched[key] || unused == dangling
 		}
 	}
 	for _, ok := range matched {
@@ -105,19 +158,15 @@ func passes(v *controlv1.VolumeView, filters []string) bool {
 	return true
 }
 
-// rows returns a row for each of volumes. all also has those that a filter has left out: the name alone can refer to one of them.
-func rows(volumes, all []*controlv1.VolumeView, sizes bool) []formatter.Row {
-	sameName := make(map[string]int)
-	for _, v := range all {
-		sameName[v.GetVolume().GetName()]++
-	}
+// rows returns a row for each local volume. sameName is the result of countNames.
+func rows(volumes []*controlv1.VolumeView, sameName map[string]int, sizes bool) []formatter.Row {
 	out := make([]formatter.Row, 0, len(volumes))
 	for _, view := range volumes {
 		v := view.GetVolume()
 		row := formatter.Row{
 			"Driver": driver, "Name": v.GetName(), "Node": view.GetNodeName(), "Pinned": "", "Services": strings.Join(view.GetServices(), ","), "Size": "N/A",
 			"Mountpoint": v.GetPath(), "Scope": scope, "Labels": strings.Join(formatter.Labels(v.GetLabels()), ","), "Fault": view.GetFault(), "Ref": v.GetName(),
-			"Backup": formatter.VolumeBackup(view),
+			"Backup": formatter.VolumeBackup(view), "State": "", "Tasks": "", "Next": "",
 		}
 		if view.GetPinned() {
 			row["Pinned"] = "yes"

@@ -18,7 +18,7 @@ func prune(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "prune",
 		Usage:       "delete the volumes of all nodes that no service uses, with their data",
-		Description: `Without --all, it deletes only anonymous volumes, as Docker does. It never deletes a volume that is or was pinned; "ctl volume rm" does. The filter "label!=KEY" keeps the volumes with a label.`,
+		Description: `Without --all, it deletes only anonymous volumes, as Docker does. It never deletes a cluster volume, or a volume that is or was pinned; "ctl volume rm" does. The filter "label!=KEY" keeps the volumes with a label.`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also delete volumes with a name"},
 			&cli.StringSliceFlag{Name: "filter", KeepSpace: true, Usage: "delete only volumes that match `KEY=VALUE`; KEY is label, label!, name or node"},
@@ -78,7 +78,7 @@ var errNotConfirmed = errors.New("volume prune: not confirmed, nothing was delet
 
 // confirm lists the volumes to delete and asks for confirmation.
 func confirm(ctx context.Context, s *iostreams.Streams, found []*controlv1.VolumeView) error {
-	if err := table.Print(s.Err, formatter.Options{Format: "table {{.Name}}\t{{.Node}}\t{{.Size}}"}, rows(found, found, true)); err != nil {
+	if err := table.Print(s.Err, formatter.Options{Format: "table {{.Name}}\t{{.Node}}\t{{.Size}}"}, rows(found, nil, true)); err != nil {
 		return err
 	}
 	var total int64
@@ -102,7 +102,7 @@ func removeAll(ctx context.Context, s *iostreams.Streams, api *conn.Conn, found 
 	}
 	err := conn.Each(ctx, refs, func(ctx context.Context, ref string) error {
 		api.Waiting("volume %s to be removed", ref)
-		if err := remove(ctx, api, ref); err != nil {
+		if err := removeLocal(ctx, api, ref); err != nil {
 			return err
 		}
 		freed += byRef[ref].GetVolume().GetSize()

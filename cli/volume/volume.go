@@ -1,12 +1,13 @@
-// Package volume implements "ctl volume", which manages the volumes of all nodes.
+// Package volume implements "ctl volume", which manages the volumes of all nodes and the cluster volumes.
 //
 // It owns the output formats of volumes, which are Docker's with the node as an addition. The managers
 // ask the nodes for their volumes.
+//
+// Invariant: only "rm" deletes the data of a cluster volume, after a confirmation. A local volume with the same name is NODE/VOLUME.
 package volume
 
 import (
 	"context"
-	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -19,45 +20,26 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// All volumes have this driver and scope. Docker's commands show them.
+// All local volumes have this driver and scope. Docker's commands show them.
 const (
 	driver = "local"
 	scope  = "local"
 )
+
+// clusterScope is the scope that Docker's commands show for a cluster volume.
+const clusterScope = "global"
 
 // Command returns "ctl volume".
 func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "volume",
 		Usage:       "create, inspect and remove volumes, which keep the data of services",
-		Subcommands: []*cli.Command{backup.Command(s), create(s), inspect(s), ls(s), move(s), prune(s), backup.RestoreCommand(s), rm(s), unpin(s)},
+		Subcommands: []*cli.Command{backup.Command(s), create(s), detach(s), inspect(s), ls(s), move(s), prune(s), backup.RestoreCommand(s), rm(s), unpin(s), update(s)},
 	}
 }
 
 // requireVolume refuses a command line without a volume.
 var requireVolume = objects.Required("volume", `"ctl volume ls" lists them`)
-
-func rm(s *iostreams.Streams) *cli.Command {
-	return objects.Remove{
-		Usage: "delete volumes that no service uses, with their data", ArgsUsage: "VOLUME|NODE/VOLUME...", Before: requireVolume,
-		Waiting: "volume %s to be removed", Force: true, Confirm: confirmNode, Do: remove,
-	}.Command(s)
-}
-
-// confirmNode confirms the node in NODE/VOLUME. A volume itself is found only by its whole name.
-func confirmNode(ctx context.Context, api *conn.Conn, ref string) (string, error) {
-	node, name, found := strings.Cut(ref, "/")
-	if !found {
-		return ref, nil
-	}
-	node, err := objects.ConfirmPrefix(objects.Node, "delete volume "+name+" from")(ctx, api, node)
-	return node + "/" + name, err
-}
-
-func remove(ctx context.Context, api *conn.Conn, ref string) error {
-	_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveVolume, &controlv1.RemoveVolumeRequest{RequestId: conn.RequestID(), Ref: ref})
-	return explainOldManager(err)
-}
 
 func unpin(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
