@@ -39,7 +39,7 @@ recovery: as-root lab-packages build runtime bin/recovery ## measure recovery ti
 
 FORMAT ?= table
 
-bench: packages backup-packages build runtime $(RCLONE) bin/bench ## measure the control plane (as root; FORMAT=json, SCENARIO=deploy,roll; more flags in BENCH)
+bench: packages backup-packages build runtime $(RCLONE) bin/csidriver bin/bench ## measure the control plane (as root; FORMAT=json, SCENARIO=deploy,roll; more flags in BENCH)
 	@SKEP_RCLONE=$(RCLONE) bin/bench -format $(FORMAT) -scenario "$(SCENARIO)" $(BENCH)
 
 microbench: ## the benchmarks of each package

@@ -66,11 +66,14 @@ $(BUNDLE): $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/s
 
 # --- the programs of integration/cmd ---
 
-COMMANDS := $(addprefix bin/,bench demo lab recovery soak stability)
+COMMANDS := $(addprefix bin/,bench csidriver demo lab recovery soak stability)
 .PHONY: $(COMMANDS)
 
 $(COMMANDS):
 	@$(PRODUCT) $(GO) build -ldflags=-w -o $@ ./integration/cmd/$(@F)
+
+# The lab makes an image of the CSI driver for tests.
+bin/lab: bin/csidriver
 
 demo-programs: build node-runtime bin/demo
 
@@ -106,6 +109,8 @@ LEGO        := $(CACHE)/lego/lego
 PEBBLE      := $(CACHE)/pebble/pebble
 TRAEFIK     := $(CACHE)/traefik-3.7.1/traefik
 VAULT       := $(CACHE)/vault-1.21.4/vault
+# SeaweedFS, a store of the CSI driver for tests. It needs micromamba too.
+WEED        := $(CACHE)/seaweedfs-4.18/weed
 # A root directory with Wine.
 WINE        := $(call cached,wine,tools/wine.sh)
 
@@ -161,8 +166,8 @@ $(CACHE)/promtool/promtool:
 $(LEGO) $(PEBBLE):
 	tools/debian-program.sh $@ $(@F)
 
-$(TRAEFIK) $(VAULT):
-	tools/conda-program.sh $@ $(patsubst $(@F)-%,%,$(notdir $(@D)))
+$(TRAEFIK) $(VAULT) $(WEED):
+	tools/conda-program.sh $@ $(subst -,=,$(notdir $(@D)))
 
 NODE_MODULES := integration/browser/node_modules/.package-lock.json
 

@@ -130,11 +130,11 @@ browser: build $(NODE_MODULES) $(GOTESTSUM) ## the web UI and logins in Chromium
 
 # --- suites on lab hosts ---
 
-lab-programs: packages build runtime $(BUNDLE) $(NFPM) $(RCLONE) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(GOTESTSUM)
+lab-programs: packages build runtime bin/csidriver $(BUNDLE) $(NFPM) $(RCLONE) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(GOTESTSUM)
 
 # golab is gotest in the environment in which tests find the programs.
 golab = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_RCLONE=$(RCLONE) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) \
-	SKEP_TRAEFIK=$(TRAEFIK) SKEP_VAULT=$(VAULT) SKEP_LEGO=$(LEGO) SKEP_PEBBLE=$(PEBBLE) \
+	SKEP_TRAEFIK=$(TRAEFIK) SKEP_VAULT=$(VAULT) SKEP_LEGO=$(LEGO) SKEP_PEBBLE=$(PEBBLE) SKEP_WEED=$(WEED) \
 	SKEP_DOCKERODE=$(DOCKERODE) SKEP_WINE=$(WINE) SKEP_WINDOWS=$(CURDIR)/bin/windows $(gotest) -tags lab -count=1
 
 # The suites that take longest begin first.

@@ -43,7 +43,7 @@ func up(ctx context.Context, d keeper.Dir, args []string, out io.Writer) error {
 
 // welcome is the introduction that "lab up" prints.
 const welcome = `
-bin/ctl lab sh HOST     open a shell on a host; the lab's registry has alpine, busybox and redis
+bin/ctl lab sh HOST     open a shell on a host; the lab's registry has alpine, busybox, redis and csidriver
 bin/ctl lab kill HOST   cut the power of a host; start HOST restores it
 bin/lab image nginx     add nginx or postgres to the registry
 bin/lab partition A B   drop all packets between two hosts; heal ends all network faults

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,6 +40,11 @@ type faultyLab struct {
 func (l *faultyLab) Open(ctx context.Context, config hosts.Config) (_ *hosts.Lab, err error) {
 	if l.lab, err = lab.New(ctx, config); err != nil {
 		return nil, err
+	}
+	if _, absent := os.Stat(filepath.Join(config.Bin, lab.DriverImage)); absent == nil { // the directory of a release has no driver
+		if _, err := l.lab.StartStorage(ctx); err != nil {
+			return l.lab.Lab, err
+		}
 	}
 	return l.lab.Lab, l.lab.PushImages(ctx, "redis")
 }

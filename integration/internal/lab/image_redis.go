@@ -49,11 +49,19 @@ func redisFiles(ctx context.Context) ([]entry, error) {
 		}
 		names[path] = name
 	}
+	return machinePrograms(ctx, names)
+}
+
+// machinePrograms returns copies of programs of this machine and of their libraries. names has the paths in the image, by those on this machine.
+func machinePrograms(ctx context.Context, names map[string]string) ([]entry, error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
 	ctx, stop := context.WithTimeout(ctx, 10*time.Second)
 	defer stop()
 	list, err := exec.CommandContext(ctx, "ldd", slices.Collect(maps.Keys(names))...).Output()
 	if err != nil {
-		return nil, fmt.Errorf("libraries of redis: %w", err)
+		return nil, fmt.Errorf("libraries of %s: %w", slices.Sorted(maps.Keys(names)), err)
 	}
 	for _, found := range library.FindAllSubmatch(list, -1) {
 		names[string(found[1])] = string(found[1][1:])

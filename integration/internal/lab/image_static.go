@@ -9,6 +9,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
 // PushStaticProgram adds an image to the registry of the lab whose only file is the program at path, as its entrypoint.
@@ -21,8 +22,21 @@ func (l *Lab) PushStaticProgram(ctx context.Context, path, ref string) error {
 	if err != nil {
 		return err
 	}
+	return l.pushLayer(ctx, layer, "/"+filepath.Base(path), ref)
+}
+
+// PushRootFS adds an image to the registry of the lab whose files are those of a tar archive, as "docker export" writes it.
+func (l *Lab) PushRootFS(ctx context.Context, archive, entrypoint, ref string) error {
+	layer, err := tarball.LayerFromFile(archive, tarball.WithCompressedCaching)
+	if err != nil {
+		return err
+	}
+	return l.pushLayer(ctx, layer, entrypoint, ref)
+}
+
+func (l *Lab) pushLayer(ctx context.Context, layer v1.Layer, entrypoint, ref string) error {
 	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
-		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"}, Config: v1.Config{Entrypoint: []string{"/" + filepath.Base(path)}},
+		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"}, Config: v1.Config{Entrypoint: []string{entrypoint}},
 	})
 	if err != nil {
 		return err

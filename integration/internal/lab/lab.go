@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/skep-project/skep/cli/lab/hosts"
 )
@@ -40,7 +41,9 @@ func Orphans(dir string) []string { return hosts.Orphans(dir) }
 // methods of a lab are safe for concurrent use; those of a single host are not.
 type Lab struct {
 	*hosts.Lab
+	bin      string
 	registry *registryServer
+	storage  atomic.Pointer[storageServer] // nil until it is started
 
 	mu      sync.Mutex // guards the fields below; held for memory and the start of other registries only
 	hosts   []*Host
@@ -60,7 +63,7 @@ func New(ctx context.Context, config Config) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Lab{Lab: plain}
+	l := &Lab{Lab: plain, bin: config.Bin}
 	if l.registry, err = serveRegistry(ctx, netip.AddrPortFrom(l.Gateway(), registryPort), nil, baseImages...); err != nil {
 		return nil, errors.Join(fmt.Errorf("lab: %w", err), l.Close())
 	}
@@ -75,7 +78,8 @@ func (l *Lab) Host(name string) (*Host, error) {
 	}
 	h := &Host{Host: plain, drops: map[string]drop{}}
 	h.OnBoot = h.restoreDrops
-	h.OnKill = h.ReleaseDisk // a process that waits for a frozen disk cannot be killed
+	// A process that waits for a frozen disk cannot be killed.
+	h.OnKill = func() error { return errors.Join(l.cutStorage(name), h.ReleaseDisk()) }
 	if err := l.registry.mirrorFor(h.Dir()); err != nil {
 		return nil, fmt.Errorf("lab: host %s: %w", name, err)
 	}
@@ -91,6 +95,9 @@ func (l *Lab) Close() error {
 	registries := []*registryServer{l.registry, l.private, l.standIns}
 	l.mu.Unlock()
 	all := []error{l.Lab.Close()}
+	if s := l.storage.Load(); s != nil {
+		all = append(all, s.stop())
+	}
 	for _, r := range registries {
 		if r != nil {
 			all = append(all, r.Close())
