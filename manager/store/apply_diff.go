@@ -297,3 +297,28 @@ func (t *changeText) member(a, b *modelv1.Member) {
 func enumText(value, prefix string) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value, prefix)), "_", " ")
 }
+
+func (t *changeText) clusterVolume(a, b *modelv1.ClusterVolume, now *state) {
+	if t.created(a != nil, b != nil) {
+		return
+	}
+	old, spec := a.GetSpec(), b.GetSpec()
+	t.addIf(a == nil, "driver %s", spec.GetDriver())
+	t.addIf(a == nil && spec.GetHandle() != "", "adopted")
+	t.addIf(old.GetRequiredBytes() != spec.GetRequiredBytes(), "%d bytes", spec.GetRequiredBytes())
+	t.addIf(old.GetFailover() != spec.GetFailover(), "failover %s", onOff(spec.GetFailover()))
+	for _, secret := range spec.GetSecrets() {
+		had := slices.ContainsFunc(old.GetSecrets(), func(was *modelv1.VolumeSecret) bool { return proto.Equal(was, secret) })
+		t.addIf(!had, "secret %s", secret.GetName())
+	}
+	t.addIf(b.GetRemoving() && !a.GetRemoving(), "to be removed with its data")
+	t.addIf(b.GetUnverified() && !a.GetUnverified(), "unverified")
+	t.addIf(b.GetSilentHostsOff() && !a.GetSilentHostsOff(), "silent hosts confirmed as off")
+	after := volumeAttachmentsByID(b)
+	for _, was := range a.GetAttachments() {
+		n, is := now.node(was.GetNode()), after[asID(was.GetId())]
+		name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), asID(was.GetNode()).String())
+		t.addIf(is.GetHostOff() && !was.GetHostOff(), "node %s confirmed as off", name)
+		t.addIf(is == nil, "attachment to node %s dropped", name)
+	}
+}

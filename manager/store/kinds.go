@@ -233,6 +233,7 @@ var kinds = [...]kind{
 		name:    "cluster_volume",
 		version: func(s *state, key []byte) uint64 { return s.clusterVolume(key).GetMeta().GetVersion() },
 		describe: func(old, now *state, key []byte) (name string, w changeText) {
+			w.clusterVolume(old.clusterVolume(key), now.clusterVolume(key), now)
 			return cmp.Or(now.clusterVolume(key), old.clusterVolume(key)).GetSpec().GetName(), w
 		},
 		encode: func(e *encoder, s *state) {
