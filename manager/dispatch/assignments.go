@@ -30,6 +30,9 @@ type assignedWork struct {
 	acceptsDrops bool // the agent accepts dropped objects
 	// starting has the secrets and configs that tasks need to start, until they have started.
 	starting map[id.ID][]objectKey
+	// attachments are the volume attachments that the agent has, if it accepts them.
+	attachments        []*dispatchv1.AssignedAttachment
+	acceptsAttachments bool
 }
 
 // sentTask is a task that the agent has received.
@@ -42,14 +45,17 @@ type sentTask struct {
 // newAssignedWork returns the state of a new session. agentLevel is the feature level of the
 // agent.
 func newAssignedWork(node id.ID, t *templates, agentLevel uint32) *assignedWork {
-	return &assignedWork{node: node, tasks: make(map[id.ID]sentTask), starting: make(map[id.ID][]objectKey), objects: newObjects(), templates: t, acceptsDrops: agentLevel >= featurelevel.Second}
+	return &assignedWork{
+		node: node, tasks: make(map[id.ID]sentTask), starting: make(map[id.ID][]objectKey), objects: newObjects(), templates: t,
+		acceptsDrops: agentLevel >= featurelevel.Second, acceptsAttachments: agentLevel >= featurelevel.Fifth,
+	}
 }
 
 // complete returns all assignments of the node in snap, which replace those sent before.
 func (w *assignedWork) complete(snap *store.Snapshot) *dispatchv1.Assignments {
 	clear(w.tasks)
 	clear(w.starting)
-	w.objects = newObjects()
+	w.objects, w.attachments = newObjects(), nil
 	a := &dispatchv1.Assignments{
 		History: snap.Cluster().GetHistory(), Index: snap.Index(), Complete: true,
 		// A session starts after a barrier, so a leader has confirmed this history.
@@ -58,6 +64,7 @@ func (w *assignedWork) complete(snap *store.Snapshot) *dispatchv1.Assignments {
 	for t := range snap.TasksByNode(w.node) {
 		w.put(snap, a, t)
 	}
+	w.putAttachments(snap, a)
 	w.attach(snap, a)
 	return a
 }
@@ -88,10 +95,13 @@ func (w *assignedWork) diff(snap *store.Snapshot, changes []store.Change) *dispa
 			a.Drop = append(a.Drop, task.Bytes())
 		}
 	}
+	if slices.ContainsFunc(changes, func(c store.Change) bool { return w.concernsAttachments(snap, c) }) {
+		w.putAttachments(snap, a)
+	}
 	w.followTeams(snap, a, changes)
 	w.releaseStarted(snap)
 	w.attach(snap, a)
-	if len(a.GetPut())+len(a.GetDrop())+len(a.GetDropObjects()) == 0 {
+	if len(a.GetPut())+len(a.GetDrop())+len(a.GetDropObjects()) == 0 && a.GetVolumeAttachments() == nil {
 		return nil
 	}
 	return a
@@ -123,7 +133,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 	a.Put = append(a.Put, &dispatchv1.Assignment{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: snap.OnlyContinues(t),
-		StopGrace: longerStopGrace(snap, t),
+		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
 	// The template of an ended task may be deleted, but the node has what it needs.
@@ -250,7 +260,7 @@ func (w *sessionWriter) compose(snap *store.Snapshot, list *cav1.ManagerList, ch
 	if resp.Assignments = w.nextAssignments(snap, changes, whole); resp.Assignments != nil {
 		some = true
 	}
-	recorded := whole || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind != logv1.Kind_KIND_TASK })
+	recorded := whole || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind != store.KindTask && c.Kind != store.KindClusterVolume })
 	if recorded {
 		some = w.addDesiredState(snap, resp) || some
 	}

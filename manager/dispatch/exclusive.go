@@ -57,8 +57,8 @@ func (agg *aggregator) mayGive(node id.ID, lease *dispatchv1.ExclusiveLease) boo
 	return leads && agg.cfg.Raft.Term() == agg.term && agg.cfg.Store.Snapshot().Node(node).GetStatus().GetRestartLease() >= lease.GetKillAfter()
 }
 
-// endLeases queues the end of the leases that have ended since the last call, if a slot of an exclusive service waits
-// for that. The caller holds agg.mu.
+// endLeases queues the end of the leases that have ended since the last call, if a slot of an exclusive service or a
+// cluster volume waits for that. The caller holds agg.mu.
 func (agg *aggregator) endLeases(snap *store.Snapshot) {
 	for _, node := range agg.exclusive.EndedRestarts() {
 		agg.setRestartLease(node, func(int64) int64 { return 0 })
@@ -71,11 +71,27 @@ func (agg *aggregator) endLeases(snap *store.Snapshot) {
 			}
 		}
 	}
+	agg.endLeasesOfVolumes(snap)
 	// The version is that of the settings which agg.exclusive knows.
 	c, version := agg.cluster, agg.cluster.GetMeta().GetVersion()
 	if (c.GetLongestLease() > 0 || c.GetFormerLeases()) && agg.clearedVersion != version && agg.exclusive.FormerEnded() {
 		agg.clearedVersion = version
 		agg.queueLeaseEnded(&logv1.LeaseEnded{ClusterVersion: version})
+	}
+}
+
+// endLeasesOfVolumes covers a node that is lost after its task has ended, but before it has confirmed the end of its mount.
+func (agg *aggregator) endLeasesOfVolumes(snap *store.Snapshot) {
+	for v := range snap.ClusterVolumes() {
+		if !v.GetSpec().GetFailover() {
+			continue
+		}
+		for _, a := range v.GetAttachments() {
+			node, _ := id.FromBytes(a.GetNode()) // the store accepts only valid ids
+			if n := snap.Node(node); n != nil && n.GetLeaseEnded() < a.GetUsed() && agg.exclusive.End(node, snap.LeaseEnded(node)) {
+				agg.queueLeaseEnded(&logv1.LeaseEnded{Node: a.GetNode()})
+			}
+		}
 	}
 }
 

@@ -35,7 +35,7 @@ func divideResponse(resp *dispatchv1.SessionResponse, agentLevel uint32) []*disp
 	return out
 }
 
-// divideAssignments divides a into parts, with each template, secret, config and network before
+// divideAssignments divides a into parts, with each template, secret, config, volume attachment and network before
 // the tasks that use it. Only the last part has the flag complete and the dropped tasks and objects.
 // Each part of an increment is an increment.
 func divideAssignments(a *dispatchv1.Assignments) []*dispatchv1.Assignments {
@@ -60,6 +60,9 @@ func divideAssignments(a *dispatchv1.Assignments) []*dispatchv1.Assignments {
 func assignmentItems(a *dispatchv1.Assignments) []proto.Message {
 	n := a.GetNetworks()
 	out := make([]proto.Message, 0, len(a.GetTemplates())+len(a.GetFiles())+len(a.GetPut())+1+len(n.GetNetworks())+len(n.GetPeers())+len(n.GetServices())+len(n.GetTasks()))
+	if a.GetVolumeAttachments() != nil {
+		out = append(out, a.GetVolumeAttachments())
+	}
 	out = appendItems(out, a.GetTemplates())
 	out = appendItems(out, a.GetFiles())
 	out = appendItems(out, n.GetNetworks())
@@ -86,6 +89,8 @@ func addAssignmentItem(a *dispatchv1.Assignments, m proto.Message) {
 	switch m := m.(type) {
 	case *dispatchv1.Template:
 		a.Templates = append(a.Templates, m)
+	case *dispatchv1.AssignedAttachments:
+		a.VolumeAttachments = m
 	case *dispatchv1.FileData:
 		a.Files = append(a.Files, m)
 	case *dispatchv1.Assignment:

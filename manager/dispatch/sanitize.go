@@ -98,6 +98,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		Addresses: sanitizeAddresses(d.GetAddresses(), maxAddresses), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason), Selinux: d.GetSelinux(),
 		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
+	sanitizeClusterVolumes(out, d)
 	for _, port := range d.GetKeptPorts()[:min(maxKeptPorts, len(d.GetKeptPorts()))] {
 		out.KeptPorts = append(out.KeptPorts, rpc.OneLine(port, maxPort))
 	}

@@ -91,10 +91,14 @@ func (s *session) nextLiveness(now time.Time) *dispatchv1.Liveness {
 	return l
 }
 
-// endLiveness returns the liveness message for a session that has ended.
+// endLiveness returns the liveness message for a session that has ended. A host that shuts down confirms the end of its
+// cluster volumes just before, so the leader can still lack that description.
 func (s *session) endLiveness(now time.Time) *dispatchv1.Liveness {
 	l := s.liveness(now)
-	l.Ended, l.Description = true, nil
+	l.Ended = true
+	if len(l.GetDescription().GetClusterVolumes()) == 0 {
+		l.Description = nil
+	}
 	return l
 }
 
@@ -344,7 +348,7 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 
 // watchNode returns a watch for what a node gets. records is the node whose record the watch covers, or zero for all.
 func (s *Server) watchNode(node, records id.ID) *store.Watch {
-	return s.cfg.Store.Watch(store.KeyAssignmentsOfNode(node), store.Key{Kind: store.KindTeam},
+	return s.cfg.Store.Watch(store.KeyAssignmentsOfNode(node), store.Key{Kind: store.KindTeam}, store.Key{Kind: store.KindClusterVolume},
 		store.Key{Kind: logv1.Kind_KIND_NODE, ID: records}, store.Key{Kind: logv1.Kind_KIND_CLUSTER}, store.Key{Kind: logv1.Kind_KIND_MEMBER})
 }
 

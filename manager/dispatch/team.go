@@ -51,6 +51,7 @@ func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.
 	}
 	known := proto.CloneOf(desc)
 	known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
+	known.CsiNodes, known.ClusterVolumes = nil, nil
 	if snap.FeatureLevel() < featurelevel.Fourth {
 		known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
 	}
