@@ -118,7 +118,7 @@ func TestOneErrorReportsAllFaultsOfAService(t *testing.T) {
 		}, "that is not /"},
 		{"mount without a type", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
 			t.Container.Mounts = []*modelv1.Mount{{Target: "/x"}}
-		}, "want bind, tmpfs or volume"},
+		}, "want bind, cluster, tmpfs or volume"},
 		{"tmpfs source", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
 			t.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_TMPFS, Source: "a", Target: "/x"}}
 		}, "a tmpfs has no source"},

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,7 +21,7 @@ func (a *admission) chooseUserns() error {
 	c := a.template.GetContainer()
 	byDefault := a.old == nil && c.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED
 	c.Userns = containerspec.StoredUserns(c.GetUserns(), a.presentUserns())
-	conflict := containerspec.UsernsConflict(a.template)
+	conflict := clustervolumes.UsernsConflict(a.tx.Snapshot, &modelv1.Service{Id: a.svc.GetId(), Spec: a.spec}, a.template)
 	switch {
 	case conflict == "" || !containerspec.HasPrivateUsers(a.template):
 		return nil

@@ -6,7 +6,7 @@
 // reconcile creates and places tasks, and membership changes the raft group. Package rpc
 // authorizes the callers and selects the manager.
 //
-// The Server embeds those of the packages nodes, volumes, logins and explain. They and this package find objects with package
+// The Server embeds those of the packages nodes, volumes, clustervolumes, logins and explain. They and this package find objects with package
 // lookup, show them with package display and commit changes with package request. A service changes only through
 // admissionSteps. The user of a team reaches only the server of ForTeams.
 //
@@ -164,6 +164,7 @@ func newServer(cfg Config) *Server {
 	s.ensureServiceCA = func(ctx context.Context) error { return servicekeys.Ensure(ctx, cfg.DB) }
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
+	s.clusterVolumeServer = clustervolumes.New(clustervolumes.Config{DB: cfg.DB, FindSecret: secrets.find})
 	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer})
 	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
 	return s

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -217,7 +218,7 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 		if f == nil || f.GetRemoving() {
 			return nil // already removed
 		}
-		if err := ft.refuseRotating(f); err != nil {
+		if err := cmp.Or(ft.refuseRotating(f), clustervolumes.CheckSecretRemoval(tx.Snapshot, f)); err != nil {
 			return err
 		}
 		name := f.GetSpec().GetName()

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -368,6 +369,9 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNodeRequest) (warnings []string, err error) {
 	x, ref := idOf(n.GetId()), msg.GetRef()
 	if err := volumes.CheckNodeRemoval(snap, x, ref); err != nil {
+		return nil, err
+	}
+	if err := clustervolumes.CheckNodeRemoval(snap, n, ref); err != nil {
 		return nil, err
 	}
 	if store.IsWitness(snap.MemberByNode(x)) {

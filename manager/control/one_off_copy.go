@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -84,6 +85,8 @@ func (o *oneOff) checkSource() error {
 		return refuseRun(name, "it is a one-off job", "name its source: ctl service run "+o.source.GetOneOff().GetSourceName()+" COMMAND")
 	case o.source.GetSpec().GetExclusive():
 		return refuseRun(name, "it is exclusive, so no second container may run", "use its own container: ctl exec "+name+" COMMAND")
+	case clustervolumes.DriverOf(o.original) != "":
+		return refuseRun(name, "it runs a CSI driver, which only one service may do", "use its own container: ctl exec "+name+" COMMAND")
 	case backupspec.HasImage(o.original), slices.ContainsFunc(o.original.GetContainer().GetMounts(), volumespec.IsSnapshot):
 		return refuseRun(name, "it is a backup job, and the command would count as a backup", ownJobHint)
 	}
@@ -151,10 +154,10 @@ func (o *oneOff) shareVolumes(snap *store.Snapshot) error {
 		switch {
 		case global && strings.Contains(m.GetSource(), ".Task.Slot"):
 			return refuseRun(name, "the mount at "+m.GetTarget()+" depends on the slot, and a job has no slots of nodes", "use {{.Node.ID}} there, which has the same value")
-		case !volumespec.IsNamedVolume(m):
+		case !volumespec.IsNamedVolume(m) && !volumespec.IsCluster(m):
 		case !m.GetReadOnly() && !o.request.GetShareVolumes():
 			return refuseRun(name, "it writes to volume "+m.GetSource()+", which a second writer could damage", "add --share-volumes if the command may write there too")
-		case volumespec.IsPinned(m), reconcile.IsShared(m), reconcile.NamedVolume(snap, o.source, m, 1) != nil:
+		case volumespec.IsCluster(m), volumespec.IsPinned(m), reconcile.IsShared(m), reconcile.NamedVolume(snap, o.source, m, 1) != nil:
 		case user == nil && !global:
 			o.warnings = append(o.warnings, fmt.Sprintf("volume %s is not pinned, and no task of %s shows its node, so the command can get an empty one", m.GetSource(), name))
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -90,6 +91,9 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 		return err
 	}
 	if err := checkTotal(tx.Snapshot, len(msg.GetData())); err != nil {
+		return err
+	}
+	if err := clustervolumes.CheckRotation(tx.Snapshot, f, msg.GetData()); err != nil {
 		return err
 	}
 	f = store.WithoutData(f)
@@ -177,7 +181,7 @@ func (ft fileType) continueRotations(ctx context.Context, db *store.DB, log *slo
 				if r = newRotation(tx, ft, next); r.next == nil {
 					return nil // it has ended
 				}
-				step = planRotation(r.named.GetRotation(), ft.rotatedServices(tx.Snapshot, r.next, next))
+				step = r.plan()
 				return r.run(step)
 			})
 			if err != nil {
@@ -219,6 +223,24 @@ func (r rotation) log(ctx context.Context, log *slog.Logger, step rotationStep, 
 	}
 }
 
+// plan returns the next step. Cluster volumes come last, one at a time, because they cannot show that a version fails.
+func (r rotation) plan() rotationStep {
+	step := planRotation(r.named.GetRotation(), r.kind.rotatedServices(r.tx.Snapshot, r.next, idOf(r.next.GetId())))
+	ends := step.action == completeRotation || step.action == endFailedRotation
+	if dropped, _ := r.outcome(); ends && clustervolumes.UserOfSecret(r.tx.Snapshot, dropped) != nil {
+		return rotationStep{action: updateVolume}
+	}
+	return step
+}
+
+// outcome returns the ids of the version that the end of the rotation removes, and of the one that stays.
+func (r rotation) outcome() (dropped, kept []byte) {
+	if r.named.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_ROLLING_BACK {
+		return r.next.GetId(), r.named.GetId()
+	}
+	return r.named.GetId(), r.next.GetId()
+}
+
 // run writes one step.
 func (r rotation) run(step rotationStep) error {
 	switch step.action {
@@ -228,6 +250,9 @@ func (r rotation) run(step rotationStep) error {
 		return r.setVersion(step.service, r.next)
 	case restoreService:
 		return r.restore(step.service)
+	case updateVolume:
+		dropped, kept := r.outcome()
+		return clustervolumes.ReplaceSecret(r.tx, clustervolumes.UserOfSecret(r.tx.Snapshot, dropped), dropped, kept)
 	case failRotation:
 		return r.end(modelv1.FileRotationState_FILE_ROTATION_STATE_ROLLING_BACK, step.reason)
 	case endFailedRotation:

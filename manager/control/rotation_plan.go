@@ -23,6 +23,8 @@ const (
 	completeRotation
 	// endFailedRotation: all services are back.
 	endFailedRotation
+	// updateVolume: the rotation is about to end, so a cluster volume gets the version that stays.
+	updateVolume
 )
 
 // A rotationStep is the result of planRotation.

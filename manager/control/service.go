@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -175,6 +176,9 @@ func removeService(tx *store.Tx, x id.ID) error {
 	svc := tx.Service(x)
 	if svc == nil || svc.GetRemoving() {
 		return nil // already removed
+	}
+	if err := clustervolumes.CheckServiceRemoval(tx.Snapshot, svc); err != nil {
+		return err
 	}
 	for _, job := range oneOffsOf(tx.Snapshot, svc.GetId()) {
 		if err := removeService(tx, job); err != nil {

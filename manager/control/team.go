@@ -92,6 +92,9 @@ func teamObjects(part *store.Snapshot, onNodes []*controlv1.VolumeView) (all []*
 	for v := range part.Volumes() {
 		add("volume", v.GetName(), false)
 	}
+	for v := range part.ClusterVolumes() {
+		add("volume", v.GetSpec().GetName(), v.GetRemoving())
+	}
 	for _, v := range onNodes {
 		add("volume", v.GetVolume().GetName(), false)
 	}

@@ -54,9 +54,21 @@ func (c *teamChange) checkObjects() error {
 	for _, v := range c.onNodes {
 		c.checkOwned("on node "+v.GetNodeName()+", volume", v.GetVolume().GetName(), func(check *teamspec.Check) { check.VolumeOptions(v.GetVolume().GetOptions()) })
 	}
+	c.checkVolumeSecrets()
 	c.warnIf(len(c.silent) > 0 && !slices.Equal(c.old.GetSpec().GetStacks(), c.team.GetSpec().GetStacks()),
 		"not all nodes have listed their volumes; the team also owns those with its names on: %s", c.silentNodes())
 	return c.refusal()
+}
+
+// checkVolumeSecrets records the secrets of cluster volumes that the team would own, and so could change.
+func (c *teamChange) checkVolumeSecrets() {
+	for v := range c.tx.ClusterVolumes() {
+		for _, secret := range v.GetSpec().GetSecrets() {
+			if teamspec.Owns(c.team.GetSpec(), secret.GetName()) {
+				c.obstacles = append(c.obstacles, fmt.Sprintf("volume %s gives secret %s to its driver", v.GetSpec().GetName(), secret.GetName()))
+			}
+		}
+	}
 }
 
 func (c *teamChange) silentNodes() string {

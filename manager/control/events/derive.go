@@ -72,7 +72,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 		case store.KindMember:
 			eb.member(c)
 			continue
-		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume, store.KindTeam, store.KindIssuer:
+		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume, store.KindClusterVolume, store.KindTeam, store.KindIssuer:
 		default:
 			continue
 		}
@@ -102,6 +102,8 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 			eb.file(TypeConfig, x, before.File(x), after.File(x))
 		case store.KindVolume:
 			eb.volume(x, before.Volume(x), after.Volume(x))
+		case store.KindClusterVolume:
+			eb.clusterVolume(x, before.ClusterVolume(x), after.ClusterVolume(x))
 		case store.KindTeam:
 			eb.team(x, before.Team(x), after.Team(x))
 		case store.KindIssuer:

@@ -57,11 +57,14 @@ type Server struct{ cfg Config }
 // New returns a Server.
 func New(cfg Config) *Server { return &Server{cfg} }
 
-// Explain returns why a service, task, node or floating address is not as it should be.
+// Explain returns why a service, task, node, cluster volume or floating address is not as it should be.
 func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*controlv1.ExplainResponse, error) {
 	snap := s.cfg.DB.Snapshot()
 	if a := floatingAddressOf(snap, msg.GetRef()); a != nil {
 		return explainAddress(snap, a, s.cfg.Nodes.ReplacedHolders(ctx, snap)), nil
+	}
+	if v := clusterVolumeOf(snap, msg.GetRef()); v != nil {
+		return explainClusterVolume(snap, v), nil
 	}
 	svc, t, n, err := s.explained(ctx, snap, msg.GetRef())
 	if err != nil {
@@ -194,6 +197,8 @@ type explainer struct {
 	noSpace      error                           // why the explained node, if it is this manager, refuses changes
 	// names counts the nodes with a name. It is created on first use.
 	names map[string]int
+	// waits has the results of waitsOf, by the name of the volume.
+	waits map[string][]*volumeWait
 }
 
 // A rank is the position of a kind of finding in the answer.

@@ -48,6 +48,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 		e.add(rankStopped, name+": it gets no tasks, because it is drained", "ctl node update --availability active "+ref, whoChanged(ref))
 	}
 	e.leavingTasks(n)
+	e.nodeStorage(n)
 	if status := n.GetStatus(); len(status.GetTwinBoot()) > 0 {
 		e.add(rankStopped, name+": it gets no new tasks, because another machine uses its identity", "ctl node inspect --pretty "+ref,
 			"the other machine has connected from "+status.GetTwinAddress())

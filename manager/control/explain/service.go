@@ -41,6 +41,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	if svc.GetRemoving() {
 		left := slices.DeleteFunc(slices.Clone(tasks), (*store.Task).Terminal)
 		e.add(rankStopped, fmt.Sprintf("%s: it is being removed, and %d of its tasks have not ended", name, len(left)), "ctl service ps "+name, e.places(left)...)
+		e.serviceStorage(svc, left)
 		return
 	}
 	e.update(svc, tasks)
@@ -52,6 +53,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	e.refusingNodes(svc, tasks)
 	e.tasks(tasks)
+	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
 	e.networks(tasks)

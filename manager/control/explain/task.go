@@ -40,6 +40,8 @@ func (e *explainer) task(t *store.Task) {
 		if len(e.found) == 0 && t.HoldsReplica() {
 			e.started(t)
 		}
+		e.storageFaults([]*store.Task{t})
+		e.pluginFault(t)
 		e.networks([]*store.Task{t})
 		e.keptPorts(e.snap.Service(t.Service), []*store.Task{t})
 		e.leftData([]*store.Task{t})
@@ -98,9 +100,11 @@ func (e *explainer) replaced(t *store.Task) (before *store.Task, why, command st
 func (e *explainer) reason(t *store.Task) reason {
 	n, node := e.snap.Node(t.Node), e.nodeName(t.Node)
 	lost := taskstate.UnknownSince(t.Observed, n.GetStatus())
-	switch {
+	switch storage := e.awaitedStorage(t); {
 	case t.Terminal(), t.Node.IsZero() && t.Desired > taskstate.Running:
 		return e.ended(t)
+	case storage != nil && lost == 0:
+		return storage.show()
 	case t.Node.IsZero():
 		return e.pending(t)
 	case lost != 0:
@@ -323,6 +327,7 @@ func (e *explainer) pending(t *store.Task) reason {
 			return // it waits for something else, such as an address or the end of another task
 		}
 		r.command, r.evidence = e.remedy(service, refusals), RefusalLines(refusals)
+		e.storageRemedy(t, refusals, r)
 		e.volumeRemedy(t, refusals, r)
 		if old := cmp.Or(e.incumbent(t), e.preview.Predecessor(t)); !t.Held() && old.HoldsReplica() && slices.ContainsFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == old.Node && f.LacksResources }) {
 			r.command = "ctl service update --update-order stop-first " + service
@@ -346,8 +351,9 @@ func RefusalLines(refusals []reconcile.Refusal) (lines []string) {
 var remedies = []schedule.Cause{
 	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoUserns, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
+	schedule.VolumeUnavailable, schedule.NoDriver, schedule.VolumeLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
-	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, // the task is meant for the other nodes, if there are any
+	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, schedule.OtherTopology, // the task is meant for the other nodes, if there are any
 	schedule.OtherVolume, // then another node has the volume, and its refusal counts
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -19,11 +20,18 @@ type templateCheck func(*modelv1.TaskTemplate) (detail string, flags []string)
 
 // eachService returns the check of each revision that a service can run.
 func eachService(check templateCheck) func(*store.Snapshot) weaknesses {
+	return eachTemplate(func(_ *store.Snapshot, _ *modelv1.Service, t *modelv1.TaskTemplate) (string, []string) {
+		return check(t)
+	})
+}
+
+// eachTemplate is eachService for a check that needs the state.
+func eachTemplate(check func(*store.Snapshot, *modelv1.Service, *modelv1.TaskTemplate) (string, []string)) func(*store.Snapshot) weaknesses {
 	return func(snap *store.Snapshot) (found weaknesses) {
 		for svc := range snap.Services() {
 			x, _ := id.FromBytes(svc.GetId()) // the store has validated it
 			for i, number := range lookup.LiveRevisions(snap, svc) {
-				if detail, flags := check(snap.Revision(x, number).GetTemplate()); detail != "" && !svc.GetRemoving() {
+				if detail, flags := check(snap, svc, snap.Revision(x, number).GetTemplate()); detail != "" && !svc.GetRemoving() {
 					found = append(found, serviceWeakness(svc, i == 0, detail, update(svc, flags...))...)
 					break
 				}
@@ -96,11 +104,11 @@ func capabilities(t *modelv1.TaskTemplate) (detail string, flags []string) {
 	return strings.Join(added, ", "), flags
 }
 
-func hostUsers(t *modelv1.TaskTemplate) (detail string, flags []string) {
-	if containerspec.HasPrivateUsers(t) {
+func hostUsers(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate) (detail string, flags []string) {
+	if containerspec.HasPrivateUsers(t) || t.GetContainer().GetCsiNode() != "" {
 		return "", nil
 	}
-	if conflict := containerspec.UsernsConflict(t); conflict != "" {
+	if conflict := clustervolumes.UsernsConflict(snap, svc, t); conflict != "" {
 		return conflict + " needs the users of the host; remove that first", nil
 	}
 	return "it has the users of the host", []string{"--userns", "private"}

@@ -53,6 +53,9 @@ func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeReques
 	if err := s.checkVolumes(snap); err != nil {
 		return nil, err
 	}
+	if err := checkNotCluster(snap, "move", msg.GetRef(), "it follows its task; to move that: ctl service update --constraint-add node.hostname==NODE SERVICE"); err != nil {
+		return nil, err
+	}
 	answered, err := request.IsAnswered(ctx, snap, msg)
 	if err != nil {
 		return nil, err

@@ -80,6 +80,9 @@ func (r *replacement) checkNames(snap *store.Snapshot) error {
 	for _, name := range r.names {
 		source := r.msg.GetSources()[name]
 		for _, one := range []string{name, source, keptName(snap, name)} {
+			if err := checkNotCluster(snap, "restore", one, "restore the backup under another name, and copy its files in a job"); err != nil {
+				return err
+			}
 			switch err := volumespec.ValidateName(one); {
 			case err != nil:
 				return rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)

@@ -61,6 +61,9 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err := volumespec.ValidateMount(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
+	if err := checkNotCluster(snap, "create", mount.GetSource(), "choose another name"); err != nil {
+		return nil, err
+	}
 	if err := checkTeamRules(snap, s.cfg.Self, mount, msg.GetLabels()); err != nil {
 		return nil, err
 	}
@@ -166,6 +169,9 @@ func isAlsoOn(v *modelv1.Volume, n *modelv1.Node) bool {
 // GetVolume returns one volume.
 func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest) (*controlv1.GetVolumeResponse, error) {
 	snap := s.snapshot()
+	if err := checkNotCluster(snap, "read", msg.GetRef(), "with version 0.3 or later: ctl volume inspect "+msg.GetRef()); err != nil {
+		return nil, err
+	}
 	v, err := s.findVolume(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err
@@ -246,6 +252,9 @@ func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
 // RemoveVolume deletes a volume that no service uses, with its data.
 func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRequest) (*controlv1.RemoveVolumeResponse, error) {
 	resp, snap := &controlv1.RemoveVolumeResponse{}, s.snapshot()
+	if err := checkNotCluster(snap, "remove", msg.GetRef(), "with version 0.3 or later: ctl volume rm "+msg.GetRef()); err != nil {
+		return nil, err
+	}
 	v, err := s.findVolume(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err
@@ -337,6 +346,9 @@ func (s *Server) endPin(ctx context.Context, deleted *controlv1.VolumeView) erro
 func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequest) (*controlv1.UnpinVolumeResponse, error) {
 	resp := &controlv1.UnpinVolumeResponse{}
 	find := func(snap *store.Snapshot) (id.ID, error) {
+		if err := checkNotCluster(snap, "unpin", msg.GetRef(), "it has no pin; to free it from a lost node: ctl volume detach "+msg.GetRef()); err != nil {
+			return id.ID{}, err
+		}
 		v := snap.VolumeByName(msg.GetRef())
 		if v == nil {
 			return id.ID{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", msg.GetRef()), `"ctl volume ls" lists them`)
