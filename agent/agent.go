@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/agent/csi"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/agent/streams"
@@ -43,6 +44,8 @@ type Config struct {
 	// Guards end the containers of exclusive services when the lease of this node ends. The runtime has the same
 	// ones. May be nil if the runtime rejects such services.
 	Guards Guards
+	// ClusterVolumes mounts cluster volumes for the containers of Runtime. The agent runs it. May be nil.
+	ClusterVolumes *csi.Manager
 	// StateDir is the agent's own directory; the agent creates it if it is missing.
 	// Required.
 	StateDir string
@@ -196,6 +199,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.streams.Run(ctx) })
 	g.Go(func() error { a.describe(ctx, c); return nil })
 	g.Go(func() error { a.watchRuntime(ctx, w); return nil })
+	if volumes := a.cfg.ClusterVolumes; volumes != nil {
+		g.Go(func() error { volumes.Run(ctx); return nil })
+	}
 	return g.Wait()
 }
 
@@ -229,9 +235,13 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 	if a.cfg.Guards != nil {
 		endGuard = a.cfg.Guards.End
 	}
+	var volumes worker.ClusterVolumes
+	if a.cfg.ClusterVolumes != nil {
+		volumes = a.cfg.ClusterVolumes
+	}
 	w, err := worker.New(worker.Config{
 		Cluster: a.cfg.Cluster, Node: a.cfg.Node, Hostname: a.cfg.Description.GetHostname(),
-		Runtime: a.cfg.Runtime, EndGuard: endGuard, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
+		Runtime: a.cfg.Runtime, EndGuard: endGuard, ClusterVolumes: volumes, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
 		Report:    func(task id.ID, status *modelv1.TaskStatus) { c.Report(task, status) },
 		OnJournal: a.onJournal, OnUnresponsive: a.onUnresponsive,
 		OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnHistory: func() { wait.Notify(a.changed) },
@@ -260,6 +270,9 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 func (a *Agent) renewGuards(w *worker.Worker, lease exec.Lease) {
 	if a.cfg.Guards != nil {
 		a.cfg.Guards.Renew(lease, func(task id.ID) bool { _, assigned := w.Desired(task); return assigned })
+	}
+	if a.cfg.ClusterVolumes != nil {
+		a.cfg.ClusterVolumes.SetLease(lease)
 	}
 }
 

@@ -139,6 +139,9 @@ func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription
 		proto.Merge(d, a.cfg.Description)
 	}
 	a.addChanging(d)
+	if a.cfg.ClusterVolumes != nil { // after the history, so that the reports are not older
+		a.cfg.ClusterVolumes.Describe(d)
+	}
 	a.addVolumes(d)
 	a.addRoutes(d)
 	a.addAddresses(d)
@@ -203,6 +206,10 @@ func (a *Agent) addVolumes(d *modelv1.NodeDescription) {
 func (a *Agent) redescribe(ctx context.Context, c *session.Client, host *modelv1.NodeDescription, pause time.Duration) bool {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
+	var mountsChanged <-chan struct{}
+	if a.cfg.ClusterVolumes != nil {
+		mountsChanged = a.cfg.ClusterVolumes.Changed()
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -210,6 +217,8 @@ func (a *Agent) redescribe(ctx context.Context, c *session.Client, host *modelv1
 		case <-timer.C:
 			return true
 		case <-a.changed:
+			a.sendDescription(c, host)
+		case <-mountsChanged:
 			a.sendDescription(c, host)
 		case <-a.cfg.VolumesChanged:
 			a.sendDescription(c, host)

@@ -329,6 +329,7 @@ func (n *Node) removeContainers(ctx context.Context, who ca.Identity, force bool
 		return err
 	}
 	defer rt.Close() //nolint:errcheck // the removal has already finished or failed
+	n.unmountClusterVolumes(ctx, who, rt, force)
 	return removeAll(ctx, rt, who, force)
 }
 

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/agent"
+	"github.com/skep-project/skep/agent/csi"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/guard"
 	"github.com/skep-project/skep/agent/network"
@@ -47,6 +49,7 @@ type member struct {
 	guards     *guard.Manager
 	identities *workload.Keeper
 	mover      *volume.Mover
+	csi        *csi.Manager
 	agent      *agent.Agent
 	renewer    *client.Renewer
 
@@ -112,8 +115,11 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	if err := n.finishRelock(mem.identity); err != nil {
 		return nil, errors.Join(err, mem.runtime.Close())
 	}
+	if mem.csi, err = csi.New(n.csiConfig(mem.identity, mem.runtime)); err != nil {
+		return nil, errors.Join(err, mem.runtime.Close())
+	}
 	mem.agent, err = agent.New(agent.Config{
-		Runtime: mem.runtime, Guards: mem.guards, StateDir: filepath.Join(n.cfg.StateDir, agentDir), KEK: n.keys.KEK(),
+		Runtime: mem.runtime, Guards: mem.guards, ClusterVolumes: mem.csi, StateDir: filepath.Join(n.cfg.StateDir, agentDir), KEK: n.keys.KEK(),
 		Node: mem.identity.Node, Cluster: mem.identity.Cluster, Hello: n.hello(), Dial: mem.dialSession, Managers: mem.firstManagers(), Named: me.Settings.GivenManagers.GetManagers(),
 		Description: &modelv1.NodeDescription{
 			Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel,
@@ -438,14 +444,17 @@ func (mem *member) snapshot() view {
 }
 
 // removeAll stops and removes all containers of the node at the same time, each with its
-// own signal and grace period. With force it does not stop them first.
-func removeAll(ctx context.Context, rt exec.Runtime, who ca.Identity, force bool) error {
+// own signal and grace period. With force it does not stop them first. It leaves those of the tasks in keep.
+func removeAll(ctx context.Context, rt exec.Runtime, who ca.Identity, force bool, keep ...id.ID) error {
 	found, err := rt.List(ctx)
 	if err != nil {
 		return err
 	}
 	var g errgroup.Group
 	for _, c := range found {
+		if slices.Contains(keep, c.Task) {
+			continue
+		}
 		g.Go(func() error {
 			task := rt.Task(exec.Spec{Cluster: who.Cluster, Node: who.Node, Task: c.Task, Service: c.Service, CreatedIndex: c.CreatedIndex})
 			if !force && c.Running {

@@ -55,6 +55,7 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    mem.readReport,
 		dispatchv1.StreamKind_STREAM_KIND_MEASURE_DISK:   streams.Answer(server.MeasureDisk),
 		dispatchv1.StreamKind_STREAM_KIND_PROBE_ADDRESS:  streams.Answer(mem.probeAddress),
+		dispatchv1.StreamKind_STREAM_KIND_CALL_DRIVER:    streams.Answer(mem.csi.CallDriver),
 
 		dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES: streams.Answer(mem.identities.List),
 	}

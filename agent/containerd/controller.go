@@ -85,7 +85,7 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	if err != nil {
 		return err
 	}
-	if err := checkSupported(tmpl.GetContainer()); err != nil {
+	if err := errors.Join(checkSupported(tmpl.GetContainer()), completePlugin(c.spec, tmpl)); err != nil {
 		return taskstate.Reject(err)
 	}
 	if len(tmpl.GetNetworks()) > 0 && c.cfg.Network == nil {
@@ -207,6 +207,10 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err != nil {
 		return err
 	}
+	clusterVolumes, err := c.locateClusterVolumes(tmpl)
+	if err != nil {
+		return err
+	}
 	declared, mounts, err := c.attachImageVolumes(ctx, tmpl, about.Config)
 	if err != nil {
 		return err
@@ -219,7 +223,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err != nil {
 		return taskstate.Reject(err)
 	}
-	spec = append(spec, withSnapshotReport(report))
+	spec = append(spec, withSnapshotReport(report), c.withPluginSocket())
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
 	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withLauncher(), c.withUserNamespace(ids, volumes))
 	snapshotter, err := c.snapshotter(ctx)
@@ -235,6 +239,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 		client.WithSnapshotter(snapshotter),
 		client.WithNewSnapshot(id, img, mappedSnapshot(ids)...),
 		c.fillVolumes(append(declared, volumes...)),
+		c.ownClusterVolumes(clusterVolumes),
 		client.WithImage(img),
 		client.WithRuntime(runcRuntime, &options.Options{IoUid: ids.Root(), IoGid: ids.Root()}), // programs open their output again as /dev/stdout
 		client.WithNewSpec(spec...),

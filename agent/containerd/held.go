@@ -20,14 +20,14 @@ import (
 // keptImageFile exists in the directory of a held task that has no container. It has the name of the task's image.
 const keptImageFile = "image"
 
-// PrepareHeld creates no container for a task with named volumes. The predecessor can have their file systems mounted on
+// PrepareHeld creates no container for a task with named or cluster volumes. The predecessor can have their file systems mounted on
 // another host, and the creation would fill an empty volume from an image that may never run.
 func (c *controller) PrepareHeld(ctx context.Context) error {
 	return c.prepare(ctx, func(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
 		if err := c.preflight(ctx, tmpl, img); err != nil {
 			return c.createError(err)
 		}
-		if !volumespec.HasNamedVolumes(c.spec.Template) {
+		if !volumespec.HasNamedVolumes(c.spec.Template) && !hasClusterVolumes(tmpl) {
 			return c.create(ctx, tmpl, img)
 		}
 		if err := c.checkWithoutVolumes(ctx, tmpl, img); err != nil {
@@ -47,6 +47,7 @@ func (c *controller) checkWithoutVolumes(ctx context.Context, tmpl *modelv1.Task
 		return c.createError(err)
 	}
 	tmpl.Container.Mounts = slices.DeleteFunc(tmpl.GetContainer().GetMounts(), isVolume) // Expand has made a copy
+	tmpl.Container.Mounts = slices.DeleteFunc(tmpl.GetContainer().GetMounts(), volumespec.IsCluster)
 	if _, err := c.specOpts(c.spec, tmpl, about.Config, nil, nil); err != nil {
 		return taskstate.Reject(err)
 	}

@@ -52,6 +52,9 @@ func (c *controller) restoreNetwork(ctx context.Context) error {
 	}
 	tmpl, err := placeholder.Expand(c.spec.Placeholders())
 	if err == nil {
+		err = taskstate.Reject(completePlugin(c.spec, tmpl))
+	}
+	if err == nil {
 		_, err = c.writeFiles(c.spec, tmpl.GetContainer(), ns)
 	}
 	return err

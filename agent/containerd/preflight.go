@@ -87,7 +87,7 @@ func mountKinds(tmpl *modelv1.TaskTemplate) map[string]bool {
 	isDir := make(map[string]bool)
 	for _, m := range tmpl.GetContainer().GetMounts() {
 		switch m.GetType() {
-		case modelv1.MountType_MOUNT_TYPE_TMPFS:
+		case modelv1.MountType_MOUNT_TYPE_TMPFS, modelv1.MountType_MOUNT_TYPE_CLUSTER:
 			isDir[m.GetTarget()] = true
 		case modelv1.MountType_MOUNT_TYPE_BIND:
 			if source, err := os.Stat(m.GetSource()); err == nil {

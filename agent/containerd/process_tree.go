@@ -54,7 +54,16 @@ func killIn(namespace string, pid int) error {
 	return p.Signal(syscall.SIGKILL)
 }
 
-func pidNamespace(pid int) (string, error) { return os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", pid)) }
+// pidNamespace returns a text that only the processes of one container have in common. In the pid namespace of the host, which
+// node plugins use, the cgroups take the place of the namespace.
+func pidNamespace(pid int) (string, error) {
+	its, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", pid))
+	if host, _ := os.Readlink("/proc/self/ns/pid"); err != nil || its != host {
+		return its, err
+	}
+	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	return string(groups), err
+}
 
 // processStat is a process's parent and session.
 type processStat struct{ parent, session int }

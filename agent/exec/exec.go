@@ -61,7 +61,7 @@ type Controller interface {
 	// nil at once if the container exists. It takes the snapshots of the task's volumes: while that pauses other
 	// containers, they count as running, and their Start, Exec and Shutdown wait.
 	Prepare(ctx context.Context) error
-	// PrepareHeld is Prepare for a held task, whose predecessor still runs. If the task has named volumes (see
+	// PrepareHeld is Prepare for a held task, whose predecessor still runs. If the task has cluster volumes or named ones (see
 	// [volumespec.HasNamedVolumes]), it attaches none and creates no container: it fetches the image, checks the rest of the
 	// template, and keeps the image until Prepare, Shutdown or Remove. The caller calls Prepare before Start.
 	PrepareHeld(ctx context.Context) error

@@ -43,6 +43,10 @@ type Spec struct {
 	RegistryAuth *modelv1.RegistryAuth
 	// Pins has the pinned volumes of the task, by name.
 	Pins map[string]Pin
+	// ClusterVolumes has the ids of the cluster volumes of the task, by name.
+	ClusterVolumes map[string]id.ID
+	// CSI has the directories of those volumes. Without it, the runtime rejects their tasks and those of plugins.
+	CSI CSIDirs
 	// Team returns the team of the task as in its newest assignment, or nil. The result is shared and must not be changed.
 	// Team is nil if the assignment is unknown.
 	Team func() *modelv1.TeamSpec

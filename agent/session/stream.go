@@ -351,6 +351,9 @@ func joinParts(parts []*dispatchv1.Assignments, last *dispatchv1.Assignments) (*
 		last.Templates = append(last.Templates, part.GetTemplates()...)
 		last.Put = append(last.Put, part.GetPut()...)
 		last.Files = append(last.Files, part.GetFiles()...)
+		if list := part.GetVolumeAttachments().GetAttachments(); len(list) > 0 {
+			last.VolumeAttachments = &dispatchv1.AssignedAttachments{Attachments: append(last.GetVolumeAttachments().GetAttachments(), list...)}
+		}
 		if part.GetNetworks() != nil {
 			if last.GetNetworks() == nil {
 				last.Networks = &dispatchv1.NetworkState{}

@@ -82,6 +82,8 @@ type change struct {
 	files        map[id.ID]sealed.Secret
 	droppedFiles []id.ID
 	batch        *batch // has the writes; nil without any
+	// attachments are all attachments of cluster volumes; nil in an increment that does not change them.
+	attachments *dispatchv1.AssignedAttachments
 }
 
 // Apply makes a message durable and applies it. a.Networks must be the complete network state,
@@ -139,7 +141,7 @@ func (w *Worker) change(a *dispatchv1.Assignments) (*change, error) {
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	c := &change{
-		history: history, index: a.GetIndex(), complete: a.GetComplete(),
+		history: history, index: a.GetIndex(), complete: a.GetComplete(), attachments: a.GetVolumeAttachments(),
 		templates: make(map[templateKey]*dispatchv1.Template, len(a.GetTemplates())),
 		put:       make(map[id.ID]*assigned, len(a.GetPut())),
 	}
@@ -278,7 +280,7 @@ func (c *change) writes(w *Worker) ([]write, error) {
 	for _, k := range c.forget {
 		out = append(out, deleteRow(tableTemplates, k.bytes()))
 	}
-	if len(out) == 0 && !c.complete {
+	if len(out) == 0 && !c.complete && c.attachments == nil { // after a restart, the index keeps an older attachment from returning
 		return nil, nil
 	}
 	if !c.hold.IsZero() {
@@ -325,6 +327,9 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 		delete(w.tasks, t)
 	}
 	w.applyFiles(c)
+	if c.complete || c.attachments != nil {
+		w.cfg.ClusterVolumes.SetAttachments(c.attachments.GetAttachments())
+	}
 	w.mu.Unlock()
 	if c.historyChanged {
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the cluster has a new history, keeping unassigned containers for one lease",

@@ -11,27 +11,34 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 )
 
-// StopWithHost stops all containers because the host shuts down: those of global services last, each with
+// StopWithHost stops all containers because the host shuts down: those of global services late, node plugins last, each with
 // its own signal and grace period. It returns when they have ended and their states are
 // journaled and reported, or with an error when ctx ends. The worker starts no task after
 // this call.
 func (w *Worker) StopWithHost(ctx context.Context) error {
 	w.mu.Lock()
 	w.hostStops = true
-	var replicated, global []*running
+	var replicated, global, plugins []*running
 	for _, r := range w.runners {
-		if r.spec.Slot == 0 && r.runner.Progress().Launched {
-			global = append(global, r)
-		} else {
+		switch {
+		case r.spec.Slot != 0 || !r.runner.Progress().Launched:
 			replicated = append(replicated, r)
+		case r.spec.Template.GetContainer().GetCsiNode() != "":
+			plugins = append(plugins, r)
+		default:
+			global = append(global, r)
 		}
 	}
 	w.mu.Unlock()
-	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", len(replicated)+len(global)))
+	w.cfg.ClusterVolumes.StopWithHost()
+	w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "stopping all tasks of this node", slog.Int("tasks", len(replicated)+len(global)+len(plugins)))
 	first, cancel := context.WithTimeout(ctx, globalDelayLimit)
 	defer cancel()
 	_ = stopRunners(first, replicated) // the next call waits for the rest
 	if err := stopRunners(ctx, append(global, replicated...)); err != nil {
+		return err
+	}
+	if err := stopRunners(ctx, plugins); err != nil {
 		return err
 	}
 	return w.stopOthers(ctx)

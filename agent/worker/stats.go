@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"cmp"
+
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -38,13 +40,14 @@ func (w *Worker) Stats() Stats {
 	return m
 }
 
-// Retries returns the tasks of which a step has failed and is tried again, see [task.Runner.Retry].
+// Retries returns the tasks of which a step has failed and is tried again, see [task.Runner.Retry], and those that wait for
+// a cluster volume.
 func (w *Worker) Retries() map[id.ID]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	found := map[id.ID]string{}
 	for t, r := range w.runners {
-		if reason := r.runner.Retry(); reason != "" {
+		if reason := cmp.Or(w.cfg.ClusterVolumes.Waiting(t), r.runner.Retry()); reason != "" {
 			found[t] = reason
 		}
 	}

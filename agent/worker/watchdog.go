@@ -120,6 +120,9 @@ func (wd *watchdog) checkTasks(node fault) (found []*modelv1.UnresponsiveTask) {
 			continue
 		}
 		progress := r.runner.Progress()
+		if wd.cfg.ClusterVolumes.Waiting(t) != "" { // the runtime owes no answer yet
+			progress.Launching, progress.Stopping = false, false
+		}
 		clocks, unwanted := wd.tickTask(r, progress), desired > taskstate.Complete && progress.Stopping
 		u := clocks.judge(node, unwanted, wd.sinceProgress)
 		if clocks.step.elapsed >= slowStep && !u.GetStuck() {

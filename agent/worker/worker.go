@@ -47,6 +47,8 @@ type Config struct {
 	// EndGuard ends what is left of a task's container before the worker reports the end of the task, see
 	// [exec.Guards]. May be nil.
 	EndGuard func(ctx context.Context, task id.ID) (leaseEnd time.Time, err error)
+	// ClusterVolumes mounts the cluster volumes of tasks. May be nil.
+	ClusterVolumes ClusterVolumes
 	// Journal stores the worker's state. The caller closes it after Run. Required.
 	Journal *Journal
 	// Report receives each new state of a task. When Run begins, it also receives each
@@ -137,10 +139,10 @@ func (a *assigned) unknown() bool {
 		a.assignment.GetDesired() <= taskstate.Complete
 }
 
-// isExclusive reports whether the task has a pinned volume or a port of the host, which no other container of this
-// node may use.
+// isExclusive reports whether the task has a pinned volume, a cluster volume or a port of the host, which no unknown
+// container of this node may use.
 func (a *assigned) isExclusive() bool {
-	return len(a.assignment.GetVolumes())+len(a.template.GetTemplate().GetHostPorts()) > 0
+	return len(a.assignment.GetVolumes())+len(a.assignment.GetClusterVolumes())+len(a.template.GetTemplate().GetHostPorts()) > 0
 }
 
 // running is a task's runner while its goroutine runs.
@@ -163,6 +165,9 @@ func New(cfg Config) (*Worker, error) {
 	if cfg.Relist == 0 {
 		cfg.Relist = 30 * time.Second
 	}
+	if cfg.ClusterVolumes == nil {
+		cfg.ClusterVolumes = noClusterVolumes{cfg.Runtime}
+	}
 	w := &Worker{
 		cfg: cfg, journal: cfg.Journal,
 		applying: make(chan struct{}, 1), wake: make(chan struct{}, 1), sweep: make(chan struct{}, 1),
@@ -177,6 +182,7 @@ func New(cfg Config) (*Worker, error) {
 	if err := w.restore(c); err != nil {
 		return nil, err
 	}
+	w.cfg.ClusterVolumes.SetTasks(w.csiTasks())
 	if w.cfg.OnNetworksCopy != nil && w.networks.state != nil {
 		w.cfg.OnNetworksCopy(w.networks.state, w.networks.index)
 	}
@@ -292,6 +298,7 @@ func (w *Worker) sync(ctx context.Context, all *sync.WaitGroup) {
 	if ctx.Err() != nil {
 		return
 	}
+	w.cfg.ClusterVolumes.SetTasks(w.csiTasks())
 	failed := w.journal.Failure() != nil
 	for t, a := range w.tasks {
 		hold := failed || a.batch.pending() || w.leftovers && a.isExclusive()
@@ -320,7 +327,7 @@ func (w *Worker) HoldTasks(hold bool) {
 func (w *Worker) start(ctx context.Context, all *sync.WaitGroup, t id.ID, a *assigned, hold bool) {
 	spec := w.spec(t, a)
 	ctx, stop := context.WithCancel(ctx)
-	controller := continuing{w.cfg.Runtime.Task(spec), func() bool { return w.onlyContinues(t) }}
+	controller := continuing{w.cfg.ClusterVolumes.Task(spec), func() bool { return w.onlyContinues(t) }}
 	r := &running{controller: controller, spec: spec, late: w.held, stop: stop, done: make(chan struct{}), runner: task.NewRunner(task.Config{
 		Name: spec.Name(), Controller: controller,
 		Desired: a.assignment.GetDesired(), Status: a.status, Log: w.cfg.Log,
@@ -360,7 +367,7 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
 		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
-		Assigned:     w.assignedSpec,
+		Assigned:     w.assignedSpec, ClusterVolumes: clusterVolumesOf(a.assignment),
 	}
 }
 
