@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -57,10 +58,24 @@ func (v *volume) verify(next *modelv1.ClusterVolume) {
 		switch {
 		case s.isUnmounted():
 			a.State = volumespec.Detaching
-		case a.GetState() != volumespec.Detaching && v.reportOf(a).GetMounted() && !v.isMountedElsewhere(a):
+		case a.GetState() == volumespec.Detaching, !v.reportOf(a).GetMounted(), v.isMountedElsewhere(a):
+		case !v.mayBeStale(a):
 			next.Unverified, next.SilentHostsOff = false, false
+		case !slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.isStopping): // the agent kills the users of a vanished attachment
+			next.Attachments = nil // so the node unmounts, and UnpublishAll follows
 		}
 	}
+}
+
+// mayBeStale reports whether a mount can have outlasted its attachment after the backup, so that it proves nothing. The leader
+// takes a volume from a mount in a failover, and from a host that was switched off.
+func (v *volume) mayBeStale(a *modelv1.VolumeAttachment) bool {
+	rebooted := v.node(a).GetStatus().GetRebootedAt()
+	return v.GetSpec().GetFailover() || rebooted != 0 && rebooted >= v.snap.Cluster().GetHistoryAt()
+}
+
+func (v *volume) isStopping(t *store.Task) bool {
+	return !t.Terminal() && v.snap.AssignedState(t) > taskstate.Running
 }
 
 func (v *volume) isMountedElsewhere(a *modelv1.VolumeAttachment) bool {

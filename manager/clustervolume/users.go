@@ -86,10 +86,12 @@ func (v *volume) isWantedElsewhere(node id.ID) bool {
 	return volumespec.IsSingle(v.ClusterVolume) && slices.ContainsFunc(v.wanted, func(other id.ID) bool { return other != node })
 }
 
-// takesTasks is false during a shutdown, so that the node can confirm the end of its attachments before it is off.
+// takesTasks is false during a shutdown, so that the node can confirm the end of its attachments before it is off. On a paused node
+// or one with a condition, the task of a global service can wait for its restart for ever.
 func takesTasks(n *modelv1.Node) bool {
-	return n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN &&
-		n.GetStatus().GetFarewell() != modelv1.Farewell_FAREWELL_HOST_DOWN
+	a := n.GetSpec().GetAvailability()
+	active := a != modelv1.Availability_AVAILABILITY_DRAIN && a != modelv1.Availability_AVAILABILITY_PAUSE
+	return active && len(n.GetStatus().GetConditions()) == 0 && n.GetStatus().GetFarewell() != modelv1.Farewell_FAREWELL_HOST_DOWN
 }
 
 // awaitsRestart reports whether t, which has ended, gets a next task. It is false for a job, whose run can end instead.

@@ -167,6 +167,9 @@ func (s *state) restoreClusterVolumes() {
 		v.Unverified, v.SilentHostsOff, v.Removing, v.Fault = volumespec.IsSingle(v), false, false, ""
 		for _, a := range v.GetAttachments() {
 			a.Used, a.HostOff = s.index, false
+			if !v.GetUnverified() && a.GetState() == volumespec.Attached { // it can have ended since, so the leader repeats its call
+				a.State = volumespec.Attaching
+			}
 		}
 		s.setClusterVolume(v)
 	}
