@@ -38,7 +38,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 	}
 	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
 	if servicemode.HasNodeSlots(svc.GetSpec()) {
-		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
+		view.Desired = uint64(count.Wanted - v.awaitingNodes(x)) //nolint:gosec // never negative
 		view.LeftOut = v.leftOut(svc)
 	}
 	view.Identity = namesInCertificates(snap, svc, view.GetTemplate())
@@ -48,6 +48,19 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 		view.Desired = 0
 	}
 	return view
+}
+
+// awaitingNodes counts the tasks of a service for which display.AwaitsNode is true.
+func (v serviceViewer) awaitingNodes(service id.ID) (count int) {
+	if v.lost[service] == 0 {
+		return 0
+	}
+	for t := range v.snap.TasksByService(service) {
+		if display.AwaitsNode(v.snap, t) {
+			count++
+		}
+	}
+	return count
 }
 
 // leftOut counts the nodes that a global service or job leaves out. They are no part of the desired tasks, because

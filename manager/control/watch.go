@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/parts"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/nodes"
@@ -102,9 +103,18 @@ func fullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResp
 	}
 	resp.Service, resp.Complete = newServiceViewer(snap).view(svc), true
 	for t := range snap.TasksByService(service) {
-		resp.Tasks = append(resp.Tasks, display.Task(snap, t))
+		resp.Tasks = append(resp.Tasks, watchedTask(snap, t))
 	}
 	return resp
+}
+
+// watchedTask shows a node plugin that awaits its node as shut down, like the other tasks there. Clients would wait for it.
+func watchedTask(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
+	v := display.Task(snap, t)
+	if display.AwaitsNode(snap, t) {
+		v.Task.Desired = taskstate.Shutdown
+	}
+	return v
 }
 
 // incrementalUpdate returns the message for the changes, or nil if they do not affect the
@@ -140,7 +150,7 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 	}
 	for x := range tasks {
 		if t := snap.Task(x); t != nil {
-			resp.Tasks = append(resp.Tasks, display.Task(snap, t))
+			resp.Tasks = append(resp.Tasks, watchedTask(snap, t))
 		} else {
 			resp.Gone = append(resp.Gone, x.Bytes())
 		}

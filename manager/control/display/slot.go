@@ -58,6 +58,16 @@ func OwnNodeRefusal(snap *store.Snapshot, t *store.Task) string {
 	return g.Refusal(new(schedule.NodeOf(n)))
 }
 
+// AwaitsNode reports whether t runs the node plugin of a CSI driver and its node is down. Unlike other tasks, it keeps its
+// desired state then. The service counts that node as left out.
+func AwaitsNode(snap *store.Snapshot, t *store.Task) bool {
+	if t.Slot != 0 || !t.HoldsReplica() || t.Observed != taskstate.Running {
+		return false
+	}
+	return snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetCsiNode() != "" &&
+		snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
+}
+
 // A Coverage finds the nodes that global services and jobs leave out. It reads the nodes of its snapshot once, and only if it is
 // asked about such a service.
 type Coverage struct {
@@ -97,7 +107,7 @@ func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
 	for t := range c.snap.TasksByService(x) {
 		completed := run != nil && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running
 		if t.Run == run.GetNumber() && (t.HoldsReplica() && !t.Held() || completed) {
-			covered[t.Node] = true
+			covered[t.Node] = !AwaitsNode(c.snap, t)
 		}
 	}
 	g, _ := schedule.GroupOf(x, c.snap.Revision(x, revision), c.snap.TeamOfService(x)) // with an unreadable placement, more nodes count
