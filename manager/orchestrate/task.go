@@ -61,8 +61,7 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 
 // awaitsReturn reports whether t keeps its slot although its node is Down.
 func (p *planner) awaitsReturn(t *Task) bool {
-	runs := t.Wanted() && t.Observed == taskstate.Running
-	return p.OutlastsLoss && runs && p.Nodes[t.Node].down()
+	return p.OutlastsLoss && t.Observed == taskstate.Running && p.Nodes[t.Node].down()
 }
 
 // absence returns why a node reports nothing, or "". member is false if n is not part of the cluster.

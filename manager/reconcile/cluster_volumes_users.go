@@ -43,8 +43,8 @@ func (r *round) storage() *storageIndex {
 			s.node(idOf(a.GetNode())).Volumes[idOf(v.GetId())] = v.GetSpec().GetDriver()
 		}
 	}
-	for t := range r.snap.Tasks() {
-		if len(t.ClusterVolumes) > 0 && !t.Terminal() {
+	for t := range r.snap.TasksWithClusterVolumes() {
+		if !t.Terminal() {
 			r.addUser(s, t)
 		}
 	}
