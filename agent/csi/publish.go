@@ -118,7 +118,7 @@ func (m *Manager) publish(ctx context.Context, v *volume, plugin *endpoint, a *d
 		return err
 	})
 	if errors.Is(err, ErrDeadMount) {
-		_ = m.undoCalls(ctx, v) // or the plugin takes it for a finished mount; the next attempt repeats this
+		_ = errors.Join(m.undoCalls(ctx, v), m.clear(ctx, v)) // or the plugin takes it for a finished mount; the next attempt repeats this
 	}
 	if err != nil {
 		return fmt.Errorf("NodePublishVolume has succeeded, but %w", err)
@@ -141,6 +141,11 @@ func (m *Manager) admit(ctx context.Context, v *volume) error {
 		m.locked(func() { v.needsProbe = true })
 		return fmt.Errorf("probe the mount: %w", err)
 	}
+	if len(waiting) > 0 {
+		if err := m.checkLeftovers(v); err != nil {
+			return err
+		}
+	}
 	record, err := m.recordUsers(v, waiting)
 	if err != nil {
 		return fmt.Errorf("record the users of the mount: %w", err)
@@ -151,6 +156,20 @@ func (m *Manager) admit(ctx context.Context, v *volume) error {
 			c.admitted[v.id] = true
 		}
 	})
+	return nil
+}
+
+// checkLeftovers returns an error while a container without an assigned task has a volume for one node. The managers do not know
+// such a container, as after a restore, so they cannot keep a second writer from it.
+func (m *Manager) checkLeftovers(v *volume) error {
+	users := m.users(v)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, task := range users {
+		if _, assigned := m.tasks[task]; !assigned && v.assigned.GetAccess().GetScope() != modelv1.VolumeAccess_SCOPE_MULTI {
+			return fmt.Errorf("the container of the former task %s has not ended", task.Short())
+		}
+	}
 	return nil
 }
 

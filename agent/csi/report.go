@@ -1,7 +1,6 @@
 package csi
 
 import (
-	"bytes"
 	"maps"
 	"slices"
 	"strings"
@@ -36,7 +35,7 @@ func (m *Manager) Describe(d *modelv1.NodeDescription) {
 
 func (v *volume) report() *modelv1.ClusterVolumeReport {
 	r := &modelv1.ClusterVolumeReport{
-		Volume: v.id.Bytes(), Attachment: bytes.Clone(v.assigned.GetId()), State: v.attachment().GetState(),
+		Volume: v.id.Bytes(), Attachment: v.assigned.GetId(), State: v.attachment().GetState(),
 		Fault: strings.ToValidUTF8(v.fault(), ""), ExpandedBytes: v.expanded,
 	}
 	if v.record != nil {

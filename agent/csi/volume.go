@@ -79,7 +79,7 @@ const (
 	stepMount
 	stepAdmit
 	stepExpand
-	stepCount
+	stepCount // also: no step
 )
 
 // A failure is the last result of a step that is still needed.

@@ -13,6 +13,7 @@ func TestJoinParts(t *testing.T) {
 		a := &dispatchv1.Assignments{History: []byte("h"), Index: index, Complete: complete}
 		for _, n := range tasks {
 			a.Put = append(a.Put, &dispatchv1.Assignment{Task: []byte{n}})
+			a.VolumeAttachments = &dispatchv1.AssignedAttachments{Attachments: append(a.GetVolumeAttachments().GetAttachments(), &dispatchv1.AssignedAttachment{})}
 			a.Networks = &dispatchv1.NetworkState{Tasks: append(a.GetNetworks().GetTasks(), &dispatchv1.NetworkTask{Task: []byte{n}})}
 		}
 		return a
@@ -21,6 +22,9 @@ func TestJoinParts(t *testing.T) {
 	got, err := joinParts(parts, set(7, true, 4))
 	if err != nil || len(got.GetPut()) != 4 || len(got.GetNetworks().GetTasks()) != 4 || !got.GetComplete() {
 		t.Errorf("joined %v, %v; want four tasks and their addresses, complete", got, err)
+	}
+	if n := len(got.GetVolumeAttachments().GetAttachments()); n != 4 {
+		t.Errorf("joined %d volume attachments, want 4", n)
 	}
 	if _, err := joinParts(parts, set(8, true)); err == nil {
 		t.Error("parts of two sets were joined")

@@ -41,6 +41,7 @@ type fixture struct {
 	listed   listCounter
 	// readOnly makes the journal of the next started worker read-only.
 	readOnly bool
+	volumes  ClusterVolumes // of the next started worker
 
 	mu            sync.Mutex
 	journalErrors []error // arguments of OnJournal since the start
@@ -124,7 +125,7 @@ func (f *fixture) start() {
 	}
 	f.journalErrors, f.networks = nil, nil
 	w, err := New(Config{
-		Cluster: f.cluster, Node: f.node, Hostname: "h", Journal: j,
+		Cluster: f.cluster, Node: f.node, Hostname: "h", Journal: j, ClusterVolumes: f.volumes,
 		Runtime: f.runtime(), Report: f.report, OnJournal: f.onJournal, Log: discard,
 		OnNetworks: f.onNetworks(false), OnNetworksCopy: f.onNetworks(true), EndGuard: f.endGuard, OnUnresponsive: f.onUnresponsive,
 	})

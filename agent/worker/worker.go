@@ -139,10 +139,10 @@ func (a *assigned) unknown() bool {
 		a.assignment.GetDesired() <= taskstate.Complete
 }
 
-// isExclusive reports whether the task has a pinned volume, a cluster volume or a port of the host, which no unknown
-// container of this node may use.
+// isExclusive reports whether the task has a pinned volume or a port of the host, which no other container of this
+// node may use.
 func (a *assigned) isExclusive() bool {
-	return len(a.assignment.GetVolumes())+len(a.assignment.GetClusterVolumes())+len(a.template.GetTemplate().GetHostPorts()) > 0
+	return len(a.assignment.GetVolumes())+len(a.template.GetTemplate().GetHostPorts()) > 0
 }
 
 // running is a task's runner while its goroutine runs.
