@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 
 	"github.com/moby/sys/mountinfo"
 	"github.com/urfave/cli/v2"
@@ -114,6 +115,9 @@ func deleteNode() error {
 			return fmt.Errorf("a file system is mounted at %s, whose files would be deleted", at)
 		}
 	}
+	if err := removeCSIDir(filepath.Join(defaultDirs.state, "csi")); err != nil {
+		return err
+	}
 	errs := []error{removeFile(settings)}
 	for _, dir := range dirs {
 		entries, err := os.ReadDir(dir)
@@ -127,6 +131,25 @@ func deleteNode() error {
 	}
 	_ = os.Remove("/run/containerd/runc/skep") // runc's state; another daemon of this host can have containers there
 	return errors.Join(errs...)
+}
+
+// removeCSIDir deletes the records and the empty directories of package agent/csi. It returns an error if anything else is
+// left, which can be the data of a cluster volume.
+func removeCSIDir(dir string) error {
+	remove := func(pattern string, how func(path string) error) {
+		found, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+		for _, name := range found {
+			_ = how(filepath.Join(dir, name)) // the last step fails too
+		}
+	}
+	remove("_records/*", os.Remove)
+	for _, pattern := range []string{"*/*/*", "*/*", "*"} {
+		remove(pattern, syscall.Rmdir)
+	}
+	if err := syscall.Rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove %s, which can have data of cluster volumes: %w", dir, err)
+	}
+	return nil
 }
 
 // mountBelow returns a mount point below dir, or "".
