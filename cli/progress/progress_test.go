@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -343,4 +344,18 @@ func withoutRegistry(t *controlv1.TaskView) *controlv1.TaskView {
 	t.Task.Status.RegistryUnreachable, t.Task.Role = true, modelv1.TaskRole_TASK_ROLE_INCUMBENT
 	t.Task.Memory = &modelv1.SlotMemory{Failures: []*modelv1.TaskFailures{{Count: 1, Rejected: true}}}
 	return t
+}
+
+func TestAPreparingTaskShowsTheWholeFaultOfItsVolume(t *testing.T) {
+	t.Parallel()
+	const fault = "volume data cannot be attached to dev02: ControllerPublishVolume: Internal: the disk is locked; next: ctl service logs disks"
+	waiting := task(1, 1, taskstate.Running, taskstate.Preparing, "")
+	waiting.Task.ClusterVolumes, waiting.Task.Reason = [][]byte{{1}}, fault
+	v := progress.NewView(progress.Goal{})
+	v.Apply(completeMessage(service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED), waiting))
+	for _, got := range []string{v.Report().Missing(), v.Report().Frame()[1].Text} {
+		if !strings.HasSuffix(got, ": "+fault) {
+			t.Errorf("got %q, want it to end with %q", got, fault)
+		}
+	}
 }

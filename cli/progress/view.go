@@ -120,6 +120,8 @@ type Slot struct {
 	Pull string
 	// step replaces the state in the line of the slot. For a held successor, handover also names the slot: "web.1: dev01 prepares its successor".
 	step, handover string
+	// volumeFault is the reason why the task waits on its node. It is not cut, because its cause and the next step come last.
+	volumeFault string
 	// failure is the error of the last task that failed in the slot, while the slot is not done.
 	failure string
 	// done reports that the task runs, that it completed and the restart policy allows
@@ -322,6 +324,9 @@ func (v *View) slot(t *controlv1.TaskView, final bool) Slot {
 	if t.GetUnknownSince() != 0 {
 		s.Error = cmp.Or(task.GetReason(), "its node is lost")
 	}
+	if s.State == taskstate.Preparing && len(task.GetClusterVolumes()) > 0 {
+		s.volumeFault = task.GetReason()
+	}
 	if task.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD && s.Error == "" {
 		s.step = formatter.SuccessorStep(t)
 		s.handover = v.service.GetService().GetSpec().GetName() + "." + slotKey(t) + ": " + s.step
@@ -384,6 +389,9 @@ func (s Slot) line(width int) Line {
 	if s.Error != "" && !s.done {
 		return Line{Text: text + formatter.Cut(strings.Join(strings.Fields(s.Error), " "), maxErrorWidth)}
 	}
+	if s.volumeFault != "" && s.step == "" {
+		return Line{Text: text + s.volumeFault}
+	}
 	plain := "" // in a log, the reason of the last failure is worth more than the state of the next attempt
 	if s.failure != "" && !s.done {
 		plain = text + formatter.Cut(s.failure, maxErrorWidth)
@@ -432,6 +440,8 @@ func (r Report) missing(pulls bool) string {
 			return text + "; " + cmp.Or(s.handover, s.Name+": "+taskstate.Name(s.State)) + " " + s.Pull
 		case s.handover != "" && r.failure == "":
 			return text + "; " + s.handover
+		case s.volumeFault != "":
+			return text + "; " + s.Name + ": " + s.volumeFault
 		}
 	}
 	if r.failure != "" && !r.Converged {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -38,6 +39,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 	resp, p := &controlv1.ListTasksResponse{Now: now(snap)}, pager{page: msg.GetPage()}
 	candidates, ahead, evictions := f.candidates(snap), display.LogTimeAhead(snap), display.NewEvictions(snap)
 	preview := sync.OnceValue(func() *reconcile.Preview { return reconcile.NewPreview(snap) })
+	reasons := clustervolumes.NewReasons(snap)
 	if p.page != nil && len(f.services)+len(f.nodes)+len(f.networks) > 0 {
 		candidates = slices.Values(slices.SortedFunc(candidates, func(a, b *store.Task) int { return id.Compare(a.ID, b.ID) }))
 	}
@@ -51,6 +53,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		}
 		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
 		v.MustLeave = evictions.MustLeave(t)
+		reasons.AddTo(v)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/parts"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/nodes"
@@ -28,8 +29,8 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	}
 	x := idOf(svc.GetId())
 	// The view of a task contains the name of its node and the time at which the contact
-	// to the node was lost, so changes of nodes matter too.
-	w := s.cfg.DB.Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode})
+	// to the node was lost, so changes of nodes matter too. Its reason can be the fault of a volume.
+	w := s.cfg.DB.Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindClusterVolume})
 	defer w.Close()
 	pulls := make(chan nodes.Progress)
 	if msg.GetPulls() {
@@ -42,6 +43,7 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	defer ticker.Stop()
 	for {
 		if resp != nil {
+			clustervolumes.NewReasons(snap).AddTo(resp.GetTasks()...)
 			progress.AddTo(resp.GetTasks())
 			if err := sendWatch(stream, resp, msg.GetParts()); err != nil || resp.GetRemoved() {
 				return err
@@ -131,6 +133,12 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 			tasks[c.ID()] = true
 		case store.KindNode:
 			nodes[c.ID()] = true
+		case store.KindClusterVolume:
+			for t := range snap.TasksByClusterVolume(c.ID()) {
+				if t.Service == service {
+					tasks[t.ID] = true
+				}
+			}
 		}
 	}
 	svc := snap.Service(service)
