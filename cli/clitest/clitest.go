@@ -59,6 +59,9 @@ type Swarm struct {
 	Networks []*modelv1.Network
 	Files    []*modelv1.File // secrets and configs
 	Volumes  []*controlv1.VolumeView
+	// DriverFaults are the faults of the next calls of the driver of ClusterVolumes.
+	DriverFaults   []string
+	ClusterVolumes []*controlv1.ClusterVolumeView
 	// RotationFailure is the reason why rotations of secrets and configs fail. Empty: they succeed.
 	RotationFailure string
 	// VolumeWarnings are the warnings in a list of volumes.

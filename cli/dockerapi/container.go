@@ -129,6 +129,7 @@ func healthToDocker(h *modelv1.HealthCheck) *container.HealthConfig {
 // mountTypes are the types that both sides have.
 var mountTypes = map[mount.Type]modelv1.MountType{
 	mount.TypeBind: modelv1.MountType_MOUNT_TYPE_BIND, mount.TypeTmpfs: modelv1.MountType_MOUNT_TYPE_TMPFS, mount.TypeVolume: modelv1.MountType_MOUNT_TYPE_VOLUME,
+	mount.TypeCluster: modelv1.MountType_MOUNT_TYPE_CLUSTER,
 }
 
 func recursionFromDocker(o *mount.BindOptions) modelv1.BindRecursion {

@@ -255,6 +255,9 @@ func mountPoints(mounts []mount.Mount) []container.MountPoint {
 		if m.Type == mount.TypeVolume {
 			p.Name, p.Source, p.Driver = m.Source, "", "local"
 		}
+		if m.Type == mount.TypeCluster {
+			p.Name, p.Source = m.Source, ""
+		}
 		if m.BindOptions != nil {
 			p.Propagation = m.BindOptions.Propagation
 		}

@@ -40,6 +40,7 @@ var changes = map[string]change{
 	"DELETE /configs/{id}":       {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.RemoveConfig)},
 	"POST /volumes/create":       {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.CreateVolume)},
 	"POST /volumes/prune":        {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.RemoveVolume)},
+	"PUT /volumes/{name...}":     {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.UpdateClusterVolume)},
 	"DELETE /volumes/{name...}":  {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.RemoveVolume)},
 	"POST /images/create":        {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.ResolveImage)},
 

@@ -203,6 +203,7 @@ func (s *Server) answers() map[string]handler {
 		"GET /volumes/{name...}":    s.getVolume,
 		"POST /volumes/create":      s.createVolume,
 		"POST /volumes/prune":       s.pruneVolumes,
+		"PUT /volumes/{name...}":    s.updateVolume,
 		"DELETE /volumes/{name...}": s.removeVolume,
 
 		"GET /containers/json":           s.listContainers,

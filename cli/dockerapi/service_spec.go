@@ -39,6 +39,10 @@ func fromDocker(in swarm.ServiceSpec) (serviceSpec, error) {
 		return serviceSpec{}, rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: an ulimit, secret or config is null", in.Name)
 	}
 	container, err := containerFromDocker(t.ContainerSpec)
+	if slices.ContainsFunc(container.GetMounts(), isVolumeGroup) {
+		return serviceSpec{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "service %s: groups of volumes: not served by this version", in.Name),
+			"give each replica a volume with source=data-{{.Task.Slot}}")
+	}
 	secrets, secretsErr := secretsFromDocker(t.ContainerSpec.Secrets)
 	configs, configsErr := configsFromDocker(t.ContainerSpec.Configs)
 	driver, driverErr := logDriverFromDocker(t.LogDriver)

@@ -395,3 +395,14 @@ func TestAnUpdateOfAMountKeepsItsSnapshot(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpdateKeepsTheCSIRolesAndTranslatesAClusterMount(t *testing.T) {
+	t.Parallel()
+	v := &controlv1.ServiceView{Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine", CsiNode: "d.io", CsiController: "d.io"}}}
+	want, in := proto.CloneOf(v.GetTemplate().GetContainer()), storedSpec(v, v.GetTemplate(), false)
+	want.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_CLUSTER, Source: "data", Target: "/data"}}
+	in.TaskTemplate.ContainerSpec.Mounts = append(in.TaskTemplate.ContainerSpec.Mounts, mountToDocker(want.GetMounts()[0]))
+	if got := updateWith(t, v, in).GetTemplate().GetContainer(); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

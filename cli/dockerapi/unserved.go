@@ -220,6 +220,8 @@ var flagHints = []struct{ field, hint string }{
 	{"LogDriver.Options", "the log options are max-size, max-file, tag and labels"},
 	{"Isolation", "omit --isolation, which is for Windows"},
 	{"IPAM", "only subnets can be chosen: --subnet"},
+	{"AccessMode.Sharing", "use --sharing all, and readonly in the mounts that must not write"},
+	{"Requirements.Preferred", "use --topology-required"},
 	{"Protocol", "publish a tcp or udp port"},
 }
 

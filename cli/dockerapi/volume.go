@@ -30,27 +30,41 @@ func (s *Server) listVolumes(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	out, listed := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}, listedNames(all)
+	cluster, err := s.clusterVolumes(r)
+	if err != nil {
+		return response{}, err
+	}
+	matches := func(v volume.Volume, dangling bool) bool {
+		return names.Match(v.Name) && f.hasLabels("label", v.Labels) && f.has("driver", v.Driver) && f.has("dangling", strconv.FormatBool(dangling))
+	}
+	out, listed := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}, listedNames(all, cluster...)
 	for i, v := range all {
-		vol, unused := dockerVolume(v), strconv.FormatBool(len(v.GetServices()) == 0)
-		if names.Match(vol.Name) && f.hasLabels("label", vol.Labels) && f.has("driver", vol.Driver) && f.has("dangling", unused) {
+		if vol := dockerVolume(v); matches(vol, len(v.GetServices()) == 0) {
 			vol.Name = listed[i]
+			out.Volumes = append(out.Volumes, vol)
+		}
+	}
+	for _, v := range cluster {
+		if vol := dockerClusterVolume(v); matches(vol, false) { // scripts delete the dangling ones
 			out.Volumes = append(out.Volumes, vol)
 		}
 	}
 	return response{body: out}, nil
 }
 
-// listedNames returns the name that clients see of each volume. If several nodes have a volume with the same name, the names
-// begin with the node, as in ctl.
-func listedNames(all []*controlv1.VolumeView) []string {
-	nodes := map[string]int{}
+// listedNames returns the name that clients see of each local volume. If another volume has the same name, it
+// begins with the node, as in ctl.
+func listedNames(all []*controlv1.VolumeView, cluster ...*controlv1.ClusterVolumeView) []string {
+	sameName := map[string]int{}
+	for _, v := range cluster {
+		sameName[v.GetVolume().GetSpec().GetName()]++
+	}
 	for _, v := range all {
-		nodes[v.GetVolume().GetName()]++
+		sameName[v.GetVolume().GetName()]++
 	}
 	names := make([]string, len(all))
 	for i, v := range all {
-		if names[i] = v.GetVolume().GetName(); nodes[names[i]] > 1 {
+		if names[i] = v.GetVolume().GetName(); sameName[names[i]] > 1 {
 			names[i] = nameWithNode(v.GetNodeName(), v.GetNode(), names[i])
 		}
 	}
@@ -69,6 +83,12 @@ func exactRef(v *controlv1.VolumeView) string {
 }
 
 func (s *Server) getVolume(r *http.Request) (response, error) {
+	switch cluster, err := s.clusterVolume(r); {
+	case err != nil:
+		return response{}, err
+	case cluster != nil:
+		return response{body: dockerClusterVolume(cluster)}, nil
+	}
 	v, err := s.volumeSource().volume(r.Context(), r.PathValue("name"))
 	if err != nil {
 		return response{}, err
@@ -79,12 +99,15 @@ func (s *Server) getVolume(r *http.Request) (response, error) {
 // anonymousLabel marks a volume that a client has created without a name, as in Docker.
 const anonymousLabel = "com.docker.volume.anonymous"
 
-// createVolume creates a volume on the node of the manager that answers. For a team that may not use this node, the leader
+// createVolume creates a cluster volume, or one on the node of the manager that answers. For a team that may not use this node, the leader
 // chooses another one.
 func (s *Server) createVolume(r *http.Request) (response, error) {
 	var in volume.CreateRequest
 	if _, err := readBody(r, &in); err != nil {
 		return response{}, err
+	}
+	if in.ClusterVolumeSpec != nil {
+		return s.createClusterVolume(r, in)
 	}
 	req := &controlv1.CreateVolumeRequest{RequestId: requestID(), Name: in.Name, Node: "self", Labels: in.Labels, Driver: in.Driver, Options: in.DriverOpts}
 	kept := volume.CreateRequest{Name: req.GetName(), Labels: req.GetLabels(), Driver: req.GetDriver(), DriverOpts: req.GetOptions()}
@@ -103,9 +126,12 @@ func (s *Server) createVolume(r *http.Request) (response, error) {
 }
 
 func (s *Server) removeVolume(r *http.Request) (response, error) {
-	ref, err := s.volumeToRemove(r.Context(), r.PathValue("name"))
-	if err == nil {
-		_, err = s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: ref})
+	cluster, err := s.clusterVolume(r)
+	switch {
+	case cluster != nil:
+		err = s.removeClusterVolume(r.Context(), r.PathValue("name"), cluster.GetVolume())
+	case err == nil:
+		err = s.removeLocalVolume(r.Context(), r.PathValue("name"))
 	}
 	if errdefs.IsNotFound(err) && isSet(r, "force") { // as in Docker
 		err = nil
@@ -114,6 +140,14 @@ func (s *Server) removeVolume(r *http.Request) (response, error) {
 		err = withWords(errdefs.ErrConflict, "volume is in use", err)
 	}
 	return response{status: http.StatusNoContent}, err
+}
+
+func (s *Server) removeLocalVolume(ctx context.Context, name string) error {
+	ref, err := s.volumeToRemove(ctx, name)
+	if err == nil {
+		_, err = s.api.RemoveVolume(ctx, &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: ref})
+	}
+	return err
 }
 
 // volumeToRemove returns the reference for the managers. In the daemon of a node, a plain name removes only a volume of that
