@@ -38,6 +38,9 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 	if volumespec.HasNamedVolumes(s.GetTemplate()) {
 		asking.Go(func() { d.Volumes = volumesBeside(ctx, api, s) })
 	}
+	if slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), volumespec.IsCluster) {
+		asking.Go(func() { d.ClusterVolumes = clusterVolumes(ctx, api, nil) })
+	}
 	if failing := s.In(state.Failing); len(failing) > 0 {
 		slot := failing[max(0, slices.IndexFunc(failing, isFirstFinding))]
 		reader := logs.NewReader([]string{formatter.ID(slot.Failure.GetTask().GetId())}, logs.Query{}, 0, lastOutputLines)
@@ -64,6 +67,13 @@ func volumesBeside(ctx context.Context, api controlv1.ControlClient, s *state.Se
 	return resp.GetVolumes()
 }
 
+func clusterVolumes(ctx context.Context, api controlv1.ControlClient, filter *controlv1.Filter) (all []*controlv1.ClusterVolumeView) {
+	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListClusterVolumesResponse, error) {
+		return api.ListClusterVolumes(ctx, &controlv1.ListClusterVolumesRequest{Filter: filter, Page: page})
+	}, func(resp *controlv1.ListClusterVolumesResponse) { all = append(all, resp.GetVolumes()...) })
+	return all
+}
+
 // isFirstFinding reports whether the likeliest cause of the trouble of a service is about a slot.
 func isFirstFinding(s *state.Slot) bool {
 	findings := s.Service.Findings
@@ -78,6 +88,7 @@ func nodeDetails(ctx context.Context, api controlv1.ControlClient, req view.Requ
 	id := formatter.ID(n.GetNode().GetId())
 	var asking sync.WaitGroup
 	asking.Go(func() { d.Findings = explain(ctx, api, id) })
+	asking.Go(func() { d.ClusterVolumes = clusterVolumes(ctx, api, &controlv1.Filter{Nodes: []string{id}}) })
 	if n.Presence == state.Present {
 		d.Network, _ = api.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{Ref: id})
 	}
@@ -124,6 +135,7 @@ func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.
 }
 
 func stackDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {
+	d.ClusterVolumes = clusterVolumes(ctx, api, nil)
 	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
 		return api.ListSecrets(ctx, &controlv1.ListSecretsRequest{Page: page})
 	}, func(resp *controlv1.ListSecretsResponse) {

@@ -41,6 +41,8 @@ type Swarm struct {
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
 	Teams    []*controlv1.TeamView
+	// ClusterVolumes are the answer of ListClusterVolumes.
+	ClusterVolumes []*controlv1.ClusterVolumeView
 	// Checks, Accounts and Tokens are the answers of CheckSwarm, ListUsers and ListTokens.
 	Checks   []*controlv1.SwarmCheck
 	Accounts []*modelv1.User

@@ -180,7 +180,8 @@ func Node(r Request) *Page {
 	entries := state.Where(summary.History(s.Events), func(e summary.Entry) bool { return e.Node == n.Name })
 	body := nodePage{
 		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: summary.Faults(s, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
-		Gauges: gauges(n), Machine: machine(s, n), Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
+		Gauges: gauges(n), Machine: slices.Concat(machine(s, n), nodePlugins(n), attachments(r.Details.ClusterVolumes)),
+		Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
 	}
 	body.HasCondition = !n.Absent() && !s.InTeams
 	body.Slots, body.MoreSlots = slotRows(s, worstSlots(n.Slots))

@@ -31,7 +31,7 @@ func filled(all []setting) []setting {
 func blocks(s *state.Swarm, svc *state.Service, d Details) []block {
 	all := []block{
 		{"Connections", atMost(connections(s, svc), maxRows)},
-		{"Files and storage", atMost(append(storage(svc.GetTemplate()), backups(svc, d.Volumes)...), maxRows)},
+		{"Files and storage", atMost(slices.Concat(storage(svc.GetTemplate()), attachments(mountedBy(svc, d.ClusterVolumes)), backups(svc, d.Volumes)), maxRows)},
 		{"How it runs", howItRuns(svc)},
 	}
 	if svc.GetIdentity() != nil {
@@ -94,6 +94,7 @@ func backups(svc *state.Service, volumes []*controlv1.VolumeView) (all []setting
 func storage(t *modelv1.TaskTemplate) (all []setting) {
 	kinds := map[modelv1.MountType]string{
 		modelv1.MountType_MOUNT_TYPE_VOLUME: "Volume", modelv1.MountType_MOUNT_TYPE_BIND: "From the node", modelv1.MountType_MOUNT_TYPE_TMPFS: "In memory",
+		modelv1.MountType_MOUNT_TYPE_CLUSTER: "Cluster volume",
 	}
 	for _, m := range t.GetContainer().GetMounts() {
 		s := setting{Name: kinds[m.GetType()], Text: m.GetSource(), Note: "at " + m.GetTarget()}
@@ -130,6 +131,8 @@ func howItRuns(s *state.Service) []setting {
 		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false), Note: imageTrust(s)},
 		{Name: "Mode", Text: formatter.ServiceMode(s.ServiceView), Note: s.Spec().GetSchedule().GetCron()},
 		{Name: "Users", Text: users(t)},
+		{Name: "CSI node", Text: t.GetContainer().GetCsiNode(), Note: "with all rights on its hosts"},
+		{Name: "CSI controller", Text: t.GetContainer().GetCsiController()},
 		{Name: "Placement", Text: strings.Join(t.GetPlacement().GetConstraints(), ", ")},
 		healthCheck(t.GetContainer().GetHealth()),
 		{Name: "Limits", Text: resources(t.GetLimits().GetNanoCpus(), t.GetLimits().GetMemoryBytes())},

@@ -35,7 +35,8 @@ func Stack(r Request) *Page {
 		return NotFound(r, "stack "+r.Ref)
 	}
 	body := stackPage{
-		Table: pagedTable(r, stack.Services), Reach: newReach(s, stack.Services), Files: atMost(slices.Concat(volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots),
+		Table: pagedTable(r, stack.Services), Reach: newReach(s, stack.Services),
+		Files:    atMost(slices.Concat(clusterVolumes(stack, r.Details), volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots),
 		Timeline: stackTimeline(s, stack), Command: r.command("ctl stack services " + stack.Name),
 	}
 	for i := range body.Table.Groups {

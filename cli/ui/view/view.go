@@ -69,6 +69,8 @@ type Details struct {
 	Users    []*controlv1.FileUser
 	Teams    []*controlv1.TeamView
 	Security SecurityDetails
+	// ClusterVolumes has those of the node on its page, and otherwise all.
+	ClusterVolumes []*controlv1.ClusterVolumeView
 	// Err is the error of the call that the user has asked for.
 	Err error
 }
