@@ -81,3 +81,13 @@ func TestTheSupportFileIsNotPrintedOnATerminal(t *testing.T) {
 	terminal := iostreams.Streams{Width: func() int { return 80 }}
 	check(t, clitest.RunIn(t, t.Context(), nil, terminal, "support", "-"), 2, "", "standard output is a terminal")
 }
+
+func TestTheSupportFileHasTheFaultOfAClusterVolumeWithoutItsOptions(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	s := clitest.ThreeManagers()
+	v := s.AddClusterVolume("data").GetVolume()
+	v.Spec.Options, v.Fault = map[string]string{"share": "/Planted"}, "no such share: /Planted"
+	if got := supportFile(t, s); strings.Contains(got, "Planted") || !strings.Contains(got, "no such share: ") {
+		t.Errorf("got %q, want the fault without the share", got)
+	}
+}

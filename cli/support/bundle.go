@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -47,6 +48,7 @@ type bundle struct {
 	daemon   *localv1.InfoResponse // nil for a remote manager, and if none answers
 	nodes    []*controlv1.NodeView
 	services []*controlv1.ServiceView
+	volumes  []*controlv1.ClusterVolumeView
 }
 
 // collect reads all parts. It returns an error only if ctx ends.
@@ -137,6 +139,9 @@ func (b *bundle) addSwarm(ctx context.Context) {
 	addList(b, "services.json", b.services)
 	addList(b, "tasks.json", tasks)
 	addList(b, "networks.json", networks)
+	if len(b.volumes) > 0 {
+		addList(b, "cluster-volumes.json", b.volumes)
+	}
 	b.try(ctx, "explain.json", b.addExplanations)
 	b.try(ctx, "events.json", func(ctx context.Context) error { return b.addEvents(ctx, cluster.GetLogTimeAhead()) })
 }
@@ -150,6 +155,12 @@ func (b *bundle) readLists(ctx context.Context) (networks []*modelv1.Network, ta
 		return err
 	})
 	b.try(ctx, "networks.json", func(ctx context.Context) (err error) { networks, err = conn.ListNetworks(ctx, b.api, nil); return err })
+	b.try(ctx, "cluster-volumes.json", func(ctx context.Context) (err error) {
+		if b.volumes, err = conn.ListClusterVolumes(ctx, b.api, nil); errdefs.IsNotImplemented(err) { // older managers have none
+			return nil
+		}
+		return err
+	})
 	b.try(ctx, "tasks.json", func(ctx context.Context) (err error) {
 		tasks, _, err = conn.ListTasks(ctx, b.api, nil, false)
 		return err

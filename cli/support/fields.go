@@ -15,7 +15,8 @@ import (
 var (
 	// idFields contain ids of objects.
 	idFields = strings.Fields(`Cluster.id Cluster.history Node.id Service.id Task.id Task.service Task.node Network.id Attachment.network
-		NetworkMembership.network NetworkSummary.id FileReference.file InfoResponse.node InfoResponse.cluster Event.id FloatingAddress.candidates`)
+		NetworkMembership.network NetworkSummary.id FileReference.file InfoResponse.node InfoResponse.cluster Event.id FloatingAddress.candidates
+		Task.cluster_volumes ClusterVolume.id VolumeAttachment.id VolumeAttachment.node ClusterVolumeReport.volume ClusterVolumeReport.attachment`)
 	// attributes lists the attributes of events whose values enter, masked. Each also stands for NAME.old and NAME.new.
 	attributes = strings.Fields(`address ahead availability bytes exitcode hostname image mode name node phase replicas revision role service slot state
 		step term updatestate version`)

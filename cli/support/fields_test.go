@@ -53,7 +53,7 @@ func TestOnlyListedFieldsEnter(t *testing.T) {
 	mask.Add("h0ney-planted")
 	for _, m := range []proto.Message{
 		&controlv1.GetClusterResponse{}, &controlv1.NodeView{}, &controlv1.ServiceView{}, &controlv1.TaskView{}, &modelv1.Network{},
-		&controlv1.ExplainResponse{}, &controlv1.WatchEventsResponse{}, &localv1.InfoResponse{},
+		&controlv1.ExplainResponse{}, &controlv1.WatchEventsResponse{}, &localv1.InfoResponse{}, &controlv1.ClusterVolumeView{},
 	} {
 		plant(m.ProtoReflect(), seen)
 		text, err := json.Marshal(listed(m.ProtoReflect(), mask.Apply))

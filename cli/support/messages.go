@@ -17,6 +17,9 @@ func (b *bundle) learnSettings(c *modelv1.Cluster, networks []*modelv1.Network) 
 		b.mask.Learn(v.GetNode().GetSpec())
 		b.mask.Keep(v.GetNode().GetDescription().GetHostname())
 	}
+	for _, v := range b.volumes {
+		b.mask.Learn(v.GetVolume())
+	}
 	for _, v := range b.services {
 		b.mask.Learn(v.GetService().GetSpec(), v.GetTemplate(), v.GetPreviousTemplate())
 	}

@@ -21,12 +21,15 @@ var (
 		ContainerSpec.cap_add ContainerSpec.cap_drop DNSConfig.nameservers Ulimit.name Mount.target Mount.propagation Mount.volume_driver
 		Device.source Device.target LogDriver.name Placement.spread Placement.platforms NetworkMembership.aliases FileReference.name NetworkSummary.name
 		TaskView.service_name TaskView.node_name TaskView.image NetworkSpec.name Network.subnets
+		ContainerSpec.csi_node ContainerSpec.csi_controller CSINode.driver CSINode.node_id ClusterVolumeSpec.name ClusterVolumeSpec.driver VolumeAccess.fs_type
+		VolumeSecret.key VolumeSecret.name VolumeAttachment.driver_node_id ClusterVolumeView.state ClusterVolumeView.services VolumeHolder.node_name VolumeHolder.tasks
 		InfoResponse.hostname InfoResponse.address InfoResponse.manager_addresses InfoResponse.version InfoResponse.runtime
 		InfoResponse.unreachable_managers InfoResponse.state_dir InfoResponse.fips_module ExplainResponse.object Event.type Event.action Event.name`)
 	// MessageFields contain messages, which can quote anything. They enter masked.
 	MessageFields = strings.Fields(`BackupStatus.failure ExternalHealth.error Node.role_reason RenewalWait.reason NodeStatus.message NodeCondition.message
 		NodeDescription.network_fault NodeDescription.promotion_fault NodeDescription.userns_fault
 		Service.refusal UpdateStatus.message JobStatus.skipped_reason JobRun.message Placement.constraints FloatingAddress.constraints Mount.source
+		CSINode.fault ClusterVolumeReport.fault ClusterVolume.fault ClusterVolumeView.obstacle ClusterVolumeView.next
 		Task.reason TaskStatus.error InfoResponse.error Finding.cause Finding.evidence Finding.command Event.reason`)
 )
 
