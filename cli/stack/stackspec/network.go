@@ -29,6 +29,9 @@ func (t *translator) serviceNetworks(at Path, key string, s types.ServiceConfig)
 		t.unsupported(at.With("network_mode"), "%q: want host, or the networks of the service under networks", s.NetworkMode)
 	}
 	used := s.Networks
+	if len(used) == 0 && isNodePlugin(s) {
+		return []*controlv1.NetworkRef{{Ref: clusterspec.HostNetwork}}
+	}
 	if len(used) == 0 {
 		used = map[string]*types.ServiceNetworkConfig{defaultNetwork: nil}
 	}
@@ -54,6 +57,12 @@ func (t *translator) serviceNetworks(at Path, key string, s types.ServiceConfig)
 	}
 	slices.SortFunc(out, func(a, b *controlv1.NetworkRef) int { return cmp.Compare(a.GetRef(), b.GetRef()) })
 	return out
+}
+
+// isNodePlugin reports whether a service runs the node plugin of a CSI driver, which needs the network of its host.
+func isNodePlugin(s types.ServiceConfig) bool {
+	own, _ := s.Extensions[ownKey].(map[string]any)
+	return own["csi-node"] != nil
 }
 
 // networkName returns the name of a network in the swarm.
