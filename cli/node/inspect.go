@@ -139,6 +139,7 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 		})
 	}
 	resp.network.print(det, now)
+	prettyCSI(det, d)
 	det.Field("Engine Version", d.GetVersion())
 	det.Field("Runtime", d.GetRuntime())
 	if fault := d.GetUsernsFault(); fault != "" {

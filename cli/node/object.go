@@ -43,7 +43,8 @@ type description struct {
 	Platform  platform
 	Resources resources
 	Engine    engine
-	TLSInfo   *tlsInfo `json:",omitempty"`
+	TLSInfo   *tlsInfo  `json:",omitempty"`
+	CSIInfo   []csiInfo `json:",omitempty"`
 }
 
 type platform struct{ Architecture, OS string }
@@ -127,6 +128,7 @@ func newDescription(d *modelv1.NodeDescription, roots [][]byte) description {
 		Resources: newResources(d),
 		Engine:    engine{EngineVersion: d.GetVersion(), Runtime: d.GetRuntime(), UsernsFault: d.GetUsernsFault(), SELinux: d.GetSelinux(), Labels: d.GetEngineLabels(), FIPS: d.GetFips()},
 		TLSInfo:   newTLSInfo(roots),
+		CSIInfo:   newCSIInfo(d),
 	}
 }
 
