@@ -42,6 +42,7 @@ var decoders = map[string][]string{
 // unfuzzed lists packages that parse data without a fuzz target, each with the reason.
 var unfuzzed = map[string]string{
 	"agent/containerd/containerdtest":    "used only by tests",
+	"agent/csi":                          "reads its own records, which containers cannot reach",
 	"agent/detached":                     "reads process ids from the kernel and from its own files",
 	"agent/exec/exectest":                "used only by tests",
 	"internal/imagetrust/imagetrusttest": "used only by tests",
