@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -132,6 +133,19 @@ func TestOnlyAConfirmedRemovalDeletesAClusterVolume(t *testing.T) {
 		check(t, clitest.RunIn(t, t.Context(), s, tt.streams, strings.Fields("volume "+tt.line)...), tt.code, "cache\n", tt.want)
 		if v.GetRemoving() != tt.deleted {
 			t.Errorf("%s: deleted is %v, want %v", tt.line, v.GetRemoving(), tt.deleted)
+		}
+	}
+}
+
+func TestARemovalWaitsForTheLastTasksOfARemovedService(t *testing.T) {
+	t.Parallel()
+	for flags, want := range map[string]int{"--yes": 0, "--keep-data": 0, "--yes --detach": 2} {
+		s := clitest.ThreeManagers()
+		v := s.AddClusterVolume("data")
+		v.Holders = []*controlv1.VolumeHolder{{NodeName: "dev01"}, {NodeName: "dev02"}, {NodeName: "dev03"}} // each read ends one
+		check(t, runWords(t, s, "volume rm "+flags+" data"), 0, "data\n")
+		if got := len(v.GetHolders()); got != want {
+			t.Errorf("%s: the volume had %d holders at its removal, want %d", flags, got, want)
 		}
 	}
 }

@@ -62,6 +62,8 @@ func (s *Swarm) callDriver(view *controlv1.ClusterVolumeView) {
 		view.Obstacle, view.Next, s.DriverFaults = s.DriverFaults[0], "ctl service logs disks", s.DriverFaults[1:]
 	case v.GetRemoving():
 		s.dropClusterVolume(view)
+	case len(view.GetServices()) == 0 && len(view.GetHolders()) > 0 && !view.GetHolders()[0].GetLost():
+		view.Holders = view.Holders[1:]
 	default:
 		v.Info = cmp.Or(v.GetInfo(), &modelv1.ClusterVolumeInfo{Handle: "disk-" + v.GetSpec().GetName()})
 		v.Info.FulfilledBytes = v.GetSpec().GetRequiredBytes()

@@ -85,6 +85,9 @@ func removeCluster(ctx context.Context, c *cli.Context, api *conn.Conn, typed st
 			return err
 		}
 	}
+	if err := awaitRelease(ctx, c, api, v); err != nil {
+		return err
+	}
 	api.Waiting("volume %s to be removed", typed)
 	req := &controlv1.RemoveClusterVolumeRequest{RequestId: conn.RequestID(), Ref: idOf(v), KeepData: keep}
 	if _, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveClusterVolume, req); err != nil {
@@ -94,6 +97,22 @@ func removeCluster(ctx context.Context, c *cli.Context, api *conn.Conn, typed st
 		api.Streams().Info("volume %s: its data stays in the storage system; to adopt it again: %s", nameOf(v), adoptCommand(v.GetVolume()))
 	}
 	return removed.wait(ctx, c, api, v)
+}
+
+// awaitRelease waits until the last tasks of removed services have given up the volume, unless the command has --detach. The
+// managers would refuse the removal until then.
+func awaitRelease(ctx context.Context, c *cli.Context, api *conn.Conn, v *controlv1.ClusterVolumeView) (err error) {
+	api.Waiting("the last tasks with volume %s to end", nameOf(v))
+	for err == nil && !c.Bool("detach") && isBeingReleased(v) {
+		if err = api.Pause(ctx); err == nil {
+			v, err = getCluster(ctx, api, idOf(v))
+		}
+	}
+	return err
+}
+
+func isBeingReleased(v *controlv1.ClusterVolumeView) bool {
+	return len(v.GetHolders()) > 0 && len(v.GetServices()) == 0 && v.GetObstacle() == ""
 }
 
 // confirmDeletion returns an error if the typed name can also mean a local volume, or if the user does not agree.
