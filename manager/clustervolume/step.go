@@ -185,10 +185,17 @@ func (v *volume) actionFor(a *modelv1.VolumeAttachment) Action {
 // hasNoWriter reports whether an attachment may end without a report of its node. Snapshot.LeaseEnded is no proof of that: after
 // a restore it also covers healthy nodes, which still have to unmount.
 func (v *volume) hasNoWriter(a *modelv1.VolumeAttachment) bool {
-	if a.GetUsed() == 0 || a.GetHostOff() {
+	if a.GetUsed() == 0 && !v.mayHaveUnknownMount(a) || a.GetHostOff() {
 		return true
 	}
 	return v.failsOver(a) && v.node(a).GetLeaseEnded() >= a.GetUsed() && !v.snap.Cluster().GetFormerLeases()
+}
+
+// mayHaveUnknownMount reports whether the node of a can have mounted the volume under an attachment that a restore has lost. For
+// a single volume, the mark unverified has excluded that.
+func (v *volume) mayHaveUnknownMount(a *modelv1.VolumeAttachment) bool {
+	n := v.node(a)
+	return !volumespec.IsSingle(v.ClusterVolume) && (!hasReported(v.snap, n) || v.report(n).GetMounted())
 }
 
 // report returns the report of a node about the volume in this history, or nil.

@@ -53,6 +53,23 @@ func TestAMountFromBeforeAMoveDoesNotVerifyARestoredAttachment(t *testing.T) {
 	}
 }
 
+func TestAnUnusedAttachmentWaitsForAMountThatARestoreHasLost(t *testing.T) {
+	runStorage(t, func(c *storageCluster) {
+		s, d := &storageSim{storageCluster: c}, c.createVolume("files", forManyNodes)
+		s.takeBackup()
+		c.createFrom(0, 1, mounting("files"))
+		c.wantOn(0, 0)
+		d.fault = nodePluginFails
+		s.restoreBackup()
+		c.createFrom(0, 1, mounting("files"))
+		c.wantOn(0)
+		c.removeService(0)
+		if c.rest(); len(c.record(d).GetAttachments()) != 1 {
+			c.fail("the attachment has ended before the mount")
+		}
+	})
+}
+
 // storageServices are the services of a storageSim, by number.
 var storageServices = []struct {
 	volumes  []string
