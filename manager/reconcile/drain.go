@@ -47,7 +47,9 @@ func (sp *servicePlanner) prospect(t *store.Task, number uint64) orchestrate.Pro
 }
 
 // lastingCauses are those for which a task is not meant for a node.
-var lastingCauses = []schedule.Cause{schedule.ViolatedConstraint, schedule.NoDevice, schedule.OtherPlatform, schedule.OtherVolume, schedule.OtherTopology}
+var lastingCauses = []schedule.Cause{
+	schedule.ViolatedConstraint, schedule.NoDevice, schedule.OtherPlatform, schedule.OtherVolume, schedule.VolumeInUse, schedule.OtherTopology,
+}
 
 // leaving returns the result for orchestrate.Situation.Leaving.
 func (r *round) leaving(node id.ID) orchestrate.Prospect {

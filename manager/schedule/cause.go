@@ -38,6 +38,7 @@ const (
 	PortInUse
 	ReplicaLimit
 	VolumeUnavailable // no node can get a cluster volume now
+	VolumeInUse       // a task on another node needs a cluster volume
 	NoDriver          // the node has no working plugin for a cluster volume
 	OtherTopology     // the node does not reach a cluster volume
 	VolumeLimit       // the node has too many cluster volumes

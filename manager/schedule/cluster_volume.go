@@ -49,7 +49,7 @@ var (
 			return count(len(refused), wait, wait)
 		},
 	}
-	otherUserFilter = storageFilter(OtherVolume, func(_ *Storage, v ClusterVolume, node id.ID) string {
+	otherUserFilter = storageFilter(VolumeInUse, func(_ *Storage, v ClusterVolume, node id.ID) string {
 		if v.Node.IsZero() || v.Node == node {
 			return ""
 		}

@@ -354,7 +354,7 @@ var remedies = []schedule.Cause{
 	schedule.VolumeUnavailable, schedule.NoDriver, schedule.VolumeLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
 	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, schedule.OtherTopology, // the task is meant for the other nodes, if there are any
-	schedule.OtherVolume, // then another node has the volume, and its refusal counts
+	schedule.OtherVolume, schedule.VolumeInUse, // then another node has the volume, and its refusal counts
 }
 
 // byRemedy returns the refusals, the easiest to correct first.
@@ -388,7 +388,7 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 		return "ctl node ps " + node
 	case schedule.ReplicaLimit:
 		return "ctl service update --replicas-max-per-node NUMBER " + service
-	case schedule.Unreadable, schedule.OtherVolume:
+	case schedule.Unreadable, schedule.OtherVolume, schedule.VolumeInUse:
 		return "ctl service inspect --pretty " + service
 	}
 	return "ctl explain " + node
