@@ -66,6 +66,8 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
+	"Control/CreateClusterVolume": operators, "Control/UpdateClusterVolume": operators, "Control/RemoveClusterVolume": operators,
+	"Control/DetachClusterVolume": operators, "Control/ListClusterVolumes": viewers, "Control/GetClusterVolume": viewers,
 	"Control/ReplaceVolumes": operators,
 	"Control/LoadImage":      operators,
 

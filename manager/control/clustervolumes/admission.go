@@ -55,6 +55,9 @@ func usesCSI(t *modelv1.TaskTemplate) bool {
 
 // checkLocalMounts refuses type=volume with the name of a cluster volume.
 func checkLocalMounts(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate) error {
+	if !hasVolumes(snap) {
+		return nil
+	}
 	uses, _ := usesIn(snap, svc, t, featurelevel.IsVolume)
 	for _, u := range uses {
 		switch {

@@ -71,7 +71,7 @@ func (d wording) describe(w clustervolume.Wait) (text, next string) {
 	case clustervolume.LostNode:
 		return "is attached to " + d.lost(w.Node), detachStep(d.snap, d.name, w.Node)
 	case clustervolume.Failover:
-		return "is attached to " + d.lost(w.Node) + "; it fails over when the containers there have surely ended", "ctl explain " + ref
+		return "is attached to " + d.lost(w.Node) + "; it fails over when the containers there have surely ended", detachStep(d.snap, d.name, w.Node)
 	case clustervolume.NoController:
 		return fmt.Sprintf("cannot be %s, because no controller of driver %s runs", outcome(w.Action, node), d.driver), d.command(controllerRole, "ctl explain ")
 	case clustervolume.DriverFault:

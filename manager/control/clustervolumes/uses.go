@@ -82,8 +82,19 @@ func allUses(snap *store.Snapshot, kind func(*modelv1.Mount) bool) iter.Seq[use]
 	}
 }
 
+// hasVolumes saves a swarm without cluster volumes the expansion of mounts.
+func hasVolumes(snap *store.Snapshot) bool {
+	for range snap.ClusterVolumes() {
+		return true
+	}
+	return false
+}
+
 // servicesByVolume returns the sorted names of the services that mount each cluster volume.
 func servicesByVolume(snap *store.Snapshot) map[string][]string {
+	if !hasVolumes(snap) {
+		return nil
+	}
 	all := make(map[string][]string)
 	for u := range allUses(snap, volumespec.IsCluster) {
 		if at, found := slices.BinarySearch(all[u.volume], u.service.GetSpec().GetName()); !found {

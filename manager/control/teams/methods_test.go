@@ -29,14 +29,15 @@ const serviceSettings = `template {identity {} secrets {name: "TEAM_key"} config
 	container {image: "TEAM" mounts {type: MOUNT_TYPE_VOLUME source: "TEAM_data" target: "/data"}}}`
 
 const (
-	createWeb = `spec {name: "shop_new"} networks {ref: "shop_back"} ` + serviceSettings
-	updateWeb = `ref: "shop_web" version: WEB_VERSION spec {name: "shop_web" labels {key: "a" value: "b"}} ` + serviceSettings
+	createWeb      = `spec {name: "shop_new"} networks {ref: "shop_back"} ` + serviceSettings
+	createDatabase = `spec {name: "shop_db"} template {container {image: "TEAM" mounts {type: MOUNT_TYPE_CLUSTER source: "TEAM_disk" target: "/data"}}}`
+	updateWeb      = `ref: "shop_web" version: WEB_VERSION spec {name: "shop_web" labels {key: "a" value: "b"}} ` + serviceSettings
 )
 
 // openMethods has valid requests of team shop, with "|" between them, for each method that reaches the server of ForTeams.
 var openMethods = map[string]string{
 	"GetCluster": "", "ListNodes": "", "GetNode": `ref: "dev02"`, "ListTeams": "", "GetTeam": `ref: "shop"`, "WatchEvents": "since: 1",
-	"CreateService": createWeb, "UpdateService": updateWeb, "PreviewService": "update {" + updateWeb + "}", "RemoveService": `ref: "shop_web"`,
+	"CreateService": createWeb + "|" + createDatabase, "UpdateService": updateWeb, "PreviewService": "update {" + updateWeb + "}", "RemoveService": `ref: "shop_web"`,
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}}`,
 	"PromoteService": `ref: "shop_try" revision: 2`,
@@ -53,6 +54,7 @@ var openMethods = map[string]string{
 	"RotateConfig": `ref: "shop_conf" data: "a"`, "RemoveConfig": `ref: "shop_idle"`,
 	"CreateVolume": `name: "shop_new" node: "dev02"`, "ListVolumes": "", "GetVolume": `ref: "shop_data"`, "RemoveVolume": `ref: "shop_data"`,
 	"MoveVolume": `ref: "shop_idle" node: "dev03"`, "UnpinVolume": `ref: "shop_idle"`,
+	"ListClusterVolumes": "", "GetClusterVolume": `ref: "shop_disk"`,
 	"RunService":     `ref: "shop_web" image: "alpine" share_volumes: true`,
 	"ReplaceVolumes": `sources {key: "shop_new" value: "shop_idle"} node: "dev02"`,
 }
@@ -66,6 +68,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
+		w.clusterVolume("shop_disk")
 		w.must(w.service(w.Server, "shop_try"))
 		w.must(nil, w.Update("shop_try", func(r *controlv1.UpdateServiceRequest) {
 			r.Template.Force, r.Canaries, r.Spec.GetReplicated().Replicas = 1, 1, 0 // without replicas, it waits at once
@@ -73,6 +76,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 		w.Settle(nil)
 		alone := w.freeze()
 		w.populate("bank")
+		w.clusterVolume("bank_disk")
 		beside, foreign := w.freeze(), foreignValues(w.Snapshot().ForTeams([]string{"bank"}))
 		alone.events = untilIndex{w.Events, alone.store.Snapshot().Index()}
 		calls, methods := 0, controlv1.File_skep_control_v1_control_proto.Services().ByName("Control").Methods()
@@ -140,12 +144,18 @@ func (w *world) populate(team string) {
 	w.Settle(nil)
 }
 
+func (w *world) clusterVolume(name string) {
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutClusterVolume{PutClusterVolume: &modelv1.ClusterVolume{
+		Id: id.New().Bytes(), Spec: &modelv1.ClusterVolumeSpec{Name: name, Driver: "csi.test"},
+	}}})
+}
+
 // foreignValues returns the names and ids of the team bank in all forms that a request can have.
 func foreignValues(bank *store.Snapshot) (values []protoreflect.Value) {
-	for name := range strings.FieldsSeq("bank bank_web bank_web.1 BANK_KEY BANK_BACK bank_back bank_key bank_conf bank_data bank_idle dev02/bank_data") {
+	for name := range strings.FieldsSeq("bank bank_web bank_web.1 BANK_KEY BANK_BACK bank_back bank_key bank_conf bank_data bank_disk bank_idle dev02/bank_data") {
 		values = append(values, protoreflect.ValueOfString(name))
 	}
-	ids := map[id.ID]bool{swarmtest.ID(bank.VolumeByName("bank_idle").GetId()): true}
+	ids := map[id.ID]bool{swarmtest.ID(bank.VolumeByName("bank_idle").GetId()): true, swarmtest.ID(bank.ClusterVolumeByName("bank_disk").GetId()): true}
 	for c := range bank.Claims() {
 		if strings.HasPrefix(c.GetKey(), "bank") {
 			ids[swarmtest.ID(c.GetOwner())] = true

@@ -1,0 +1,65 @@
+package clustervolumes_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/manager/clustervolume"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+func TestATeamRunsNoDriverAndMountsOnlyItsOwnVolumes(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for name, settings := range map[string]string{"bank": "", "shop-data": "", "shop-share": multi} {
+			w.must(w.volume(name, settings))
+		}
+		w.asTeam()
+		w.must(w.service("shop-db", writes("shop-data")))
+		w.refused(w.service("shop-a", writes("shop-none")), "not found", "an admin can create it")
+		for _, w.API = range []controlv1.ControlServer{w.API, w.Server} {
+			for want, part := range map[string]string{
+				"the setting csi node": global + container(`csi_node: "a"`), "the setting csi controller": container(`csi_controller: "a"`),
+				"the volume bank": reads("bank"), "the users of the host": writes("shop-share"),
+			} {
+				if got := fmt.Sprint(w.service("shop-a", part)); !strings.Contains(got, "team shop may not use") || !strings.Contains(got, want) {
+					w.Errorf("%s: got %s, want %q", part, got, want)
+				}
+			}
+		}
+	})
+}
+
+func TestATeamSeesItsVolumeWithoutOptionsDriversAndOtherUsers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.must(w.volume("bank", ""))
+		w.must(w.volume("shop-data", `options {key: "server" value: "nas/"} access {mount_options: "addr=nas/"}`))
+		w.must(w.service("copier", reads("shop-data"), onWorker))
+		w.asTeam()
+		w.must(w.service("shop-db", writes("shop-data")))
+		for _, w.failing = range []clustervolume.Action{clustervolume.Publish, 0} {
+			w.run()
+			got := fmt.Sprint(get(w, w.API.ListClusterVolumes), w.FormatAnswer("shop-data"), w.FormatAnswer("shop-db"))
+			for _, hidden := range []string{"bank", "nas/", "copier", "disks", "no controller"} {
+				if strings.Contains(got, hidden) {
+					w.Errorf("got %s, want no %q", got, hidden)
+				}
+			}
+		}
+		w.wantView("shop-data", "attached on dev02 [shop-db.1]")
+		w.WantRefusal(try(w, w.API.Explain, ref("bank")), errdefs.IsNotFound, "found", "")
+	})
+}
+
+func TestNoTeamOwnsTheSecretOfAVolume(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.asTeam()
+		get(w, w.CreateSecret, `spec {name: "shop-key"} data: "a"`)
+		get(w, w.CreateSecret, `spec {name: "bank-key"} data: "a"`)
+		w.refused(w.volume("shop-data", `secrets {key: "a" name: "shop-key"}`), "team shop could change secret shop-key", "ctl secret create")
+		w.must(w.volume("data", `secrets {key: "a" name: "bank-key"}`))
+		w.refused(try(w, w.CreateTeam, `spec {name: "bank"}`), "volume data gives secret bank-key to its driver", "")
+	})
+}
