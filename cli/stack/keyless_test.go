@@ -52,7 +52,9 @@ func TestEachFieldOfAServiceHasAKeyOrIsListedAsKeyless(t *testing.T) {
 func TestAnUnchangedStackChangesNoService(t *testing.T) {
 	t.Parallel()
 	for _, s := range servicesWithEveryKey(t) {
-		s.Networks = wanted().Networks
+		if s.Template.GetContainer().GetCsiNode() == "" { // a node plugin has the network of its host
+			s.Networks = wanted().Networks
+		}
 		u, err := (&deployment{}).newUpdate(stored(t, s), s)
 		if err != nil || len(u.differences) > 0 || u.request.GetTemplate() != nil {
 			t.Errorf("%s: got the differences %v and the template %v, %v; want none", s.Spec.GetName(), u.differences, u.request.GetTemplate(), err)

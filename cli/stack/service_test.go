@@ -34,7 +34,9 @@ func stored(t *testing.T, s stackspec.Service) *controlv1.ServiceView {
 	if err != nil {
 		t.Fatal(err)
 	}
-	template.Networks = []*modelv1.NetworkMembership{{Network: []byte("n"), Aliases: []string{"web", "www"}}}
+	if template.GetContainer().GetCsiNode() == "" {
+		template.Networks = []*modelv1.NetworkMembership{{Network: []byte("n"), Aliases: []string{"web", "www"}}}
+	}
 	return &controlv1.ServiceView{
 		Service:  &modelv1.Service{Id: make([]byte, 16), Spec: spec, Update: &modelv1.UpdateStatus{}},
 		Template: template, Networks: []*controlv1.NetworkSummary{{Id: []byte("n"), Name: "shop_default"}},

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	units "github.com/docker/go-units"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -156,8 +156,8 @@ func readSize(c *cli.Context, name string) (int64, error) {
 	if !c.IsSet(name) {
 		return 0, nil
 	}
-	n, err := units.RAMInBytes(c.String(name))
-	if err != nil || n < 0 {
+	n, err := spec.ParseBytes(c.String(name))
+	if err != nil {
 		return 0, iostreams.UsageError("--%s %q: want a size such as 20G", name, c.String(name))
 	}
 	return n, nil
