@@ -167,15 +167,15 @@ func (v *volume) calls() (calls []Call) {
 // actionFor returns the call that is due for an attachment, or 0.
 func (v *volume) actionFor(a *modelv1.VolumeAttachment) Action {
 	report := v.reportOf(a)
-	applied := report.GetState() == a.GetState()
+	confirmed := report.GetState() == a.GetState() && !report.GetMounted()
 	switch a.GetState() {
 	case volumespec.Attaching:
 		// Only a restored attachment is ATTACHING and used. A mount under its own id is not stale.
-		if applied && (!report.GetMounted() || a.GetUsed() > 0) {
+		if confirmed || report != nil && a.GetUsed() > 0 {
 			return Publish
 		}
 	case volumespec.Detaching:
-		if applied && !report.GetMounted() || v.hasNoWriter(a) {
+		if confirmed || v.hasShutDown(a) || v.hasNoWriter(a) {
 			return Unpublish
 		}
 	}

@@ -126,3 +126,12 @@ func (v *volume) writesWithoutLease(t *store.Task) bool {
 		return volumespec.IsCluster(m) && !m.GetReadOnly() && name == v.GetSpec().GetName()
 	})
 }
+
+// hasShutDown reports whether a node has ended the tasks of an attachment and its mount, and has then completed the shutdown of its
+// host. That can be faster than the state DETACHING reaches the node.
+func (v *volume) hasShutDown(a *modelv1.VolumeAttachment) bool {
+	n, report := v.node(a), v.reportOf(a)
+	off := IsLost(n) && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN
+	unmounted := report != nil && !report.GetMounted()
+	return off && unmounted && !slices.ContainsFunc(v.byNode[asID(a.GetNode())], func(t *store.Task) bool { return !t.Terminal() && !t.Held() })
+}

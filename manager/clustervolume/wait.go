@@ -115,7 +115,7 @@ func (v *volume) nodeWaits() (waits []Wait) {
 func (v *volume) attachmentWait(a *modelv1.VolumeAttachment) Wait {
 	node, keepers := asID(a.GetNode()), v.keepers(a)
 	switch lost := IsLost(v.node(a)); {
-	case v.actionFor(a) != 0, lost && v.hasNoWriter(a):
+	case v.actionFor(a) != 0, lost && v.hasNoWriter(a), v.hasShutDown(a):
 		return Wait{}
 	case lost && v.failsOver(a):
 		return Wait{Cause: Failover, Node: node}

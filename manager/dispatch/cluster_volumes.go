@@ -70,6 +70,10 @@ func assignedAttachment(snap *store.Snapshot, v *modelv1.ClusterVolume, a *model
 	if out.GetInfo() != nil {
 		out.Info.Topology = nil // it can be large, and only the scheduler reads it
 	}
+	// The leader repeats the attach after a restore. The agent would end a mount under ATTACHING, and its containers.
+	if a.GetState() == volumespec.Attaching && a.GetUsed() > 0 {
+		out.State, out.Unverified = volumespec.Attached, true
+	}
 	if a.GetState() == volumespec.Attached {
 		out.Secrets = map[string][]byte{}
 		for _, s := range spec.GetSecrets() {
