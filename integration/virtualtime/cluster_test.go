@@ -6,11 +6,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
@@ -50,6 +52,8 @@ type host struct {
 	fips   bool // the daemon reports FIPS 140-3 mode
 	// backupCommand is a real program. Virtual time stands still while it runs.
 	backupCommand string
+	// plugin is the socket of the CSI plugins of the host.
+	plugin atomic.Pointer[bufconn.Listener]
 
 	id    id.ID
 	stack *stack

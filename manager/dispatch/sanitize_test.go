@@ -172,6 +172,11 @@ func TestSanitizeKeepsEveryField(t *testing.T) {
 	d, status := &modelv1.NodeDescription{}, &modelv1.TaskStatus{}
 	fill(d.ProtoReflect())
 	fill(status.ProtoReflect())
+	plugin, volume := &modelv1.CSINode{}, &modelv1.ClusterVolumeReport{}
+	fill(plugin.ProtoReflect())
+	fill(volume.ProtoReflect())
+	volume.Volume, volume.Attachment = nodeN(1).Bytes(), nodeN(2).Bytes()
+	d.CsiNodes, d.ClusterVolumes = []*modelv1.CSINode{plugin}, []*modelv1.ClusterVolumeReport{volume}
 	d.Addresses, d.FloatingAddresses = []string{"10.0.0.1"}, []string{"10.0.0.2"}
 	if got := sanitizeDescription(d); !proto.Equal(got, d) {
 		t.Errorf("sanitized description = %v, want %v", got, d)

@@ -72,6 +72,8 @@ func full(t testing.TB) *Store {
 	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutIssuer{PutIssuer: &modelv1.Issuer{Id: num(802).Bytes(), Spec: &modelv1.IssuerSpec{Name: "corp"}}}})
 	must(t, s, opSecret(secret1, "key", "hunter2"), opNetwork(net1, "back"), attached(num(20), 11, net1, 5), attached(num(21), 12, net1, 6))
 	must(t, s, opDelete(KindTask, num(21).Bytes())) // its address is released
+	must(t, s, &logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}},
+		opDisk(func(v *modelv1.ClusterVolume) { v.Spec.Secrets, v.Attachments[0].Node = nil, node2.Bytes() }))
 	tx := transaction(unit(opNode(num(3))))
 	tx.Request = &logv1.Request{Caller: "c", Id: []byte("i"), Hash: []byte("h"), Objects: [][]byte{num(3).Bytes()}}
 	tx.Initiator = &logv1.Initiator{Who: "user:alice", Method: "UpdateNode"}
