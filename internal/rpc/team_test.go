@@ -22,7 +22,10 @@ import (
 )
 
 // closedToTeams lists the methods of operators that no team may call.
-var closedToTeams = []string{"CheckNodeNetwork", "ListNodeFailures", "BalanceServices", "LoadImage"}
+var closedToTeams = []string{
+	"CheckNodeNetwork", "ListNodeFailures", "BalanceServices", "LoadImage",
+	"CreateClusterVolume", "UpdateClusterVolume", "RemoveClusterVolume", "DetachClusterVolume",
+}
 
 func (a *fakeAuthorizer) TeamRoles(id.ID) []TeamRole { return a.teams }
 
