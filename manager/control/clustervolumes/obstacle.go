@@ -63,49 +63,49 @@ type wording struct {
 	name, driver string
 }
 
-func (d wording) describe(w clustervolume.Wait) (text, next string) {
-	node, ref := display.NodeNameOf(d.snap, w.Node), display.NodeRefOf(d.snap, w.Node)
+func (wd wording) describe(w clustervolume.Wait) (text, next string) {
+	node, ref := display.NodeNameOf(wd.snap, w.Node), display.NodeRefOf(wd.snap, w.Node)
 	switch w.Cause {
 	case clustervolume.Unverified:
-		return "can be attached to a node that has not reported since the restore: " + listNodes(d.snap, w.Silent, display.NodeNameOf), detachStep(d.snap, d.name, w.Silent...)
+		return "can be attached to a node that has not reported since the restore: " + listNodes(wd.snap, w.Silent, display.NodeNameOf), detachStep(wd.snap, wd.name, w.Silent...)
 	case clustervolume.LostNode:
-		return "is attached to " + d.lost(w.Node), detachStep(d.snap, d.name, w.Node)
+		return "is attached to " + wd.lost(w.Node), detachStep(wd.snap, wd.name, w.Node)
 	case clustervolume.Failover:
-		return "is attached to " + d.lost(w.Node) + "; it fails over when the containers there have surely ended", detachStep(d.snap, d.name, w.Node)
+		return "is attached to " + wd.lost(w.Node) + "; it fails over when the containers there have surely ended", detachStep(wd.snap, wd.name, w.Node)
 	case clustervolume.NoController:
-		return fmt.Sprintf("cannot be %s, because no controller of driver %s runs", outcome(w.Action, node), d.driver), d.command(controllerRole, "ctl explain ")
+		return fmt.Sprintf("cannot be %s, because no controller of driver %s runs", outcome(w.Action, node), wd.driver), wd.command(controllerRole, "ctl explain ")
 	case clustervolume.DriverFault:
-		return fmt.Sprintf("cannot be %s: %s", outcome(w.Action, node), w.Fault), d.command(controllerRole, logsCommand)
+		return fmt.Sprintf("cannot be %s: %s", outcome(w.Action, node), w.Fault), wd.command(controllerRole, logsCommand)
 	case clustervolume.DriverCall:
-		return fmt.Sprintf("is being %s by driver %s", outcome(w.Action, node), d.driver), d.command(controllerRole, logsCommand)
+		return fmt.Sprintf("is being %s by driver %s", outcome(w.Action, node), wd.driver), wd.command(controllerRole, logsCommand)
 	case clustervolume.NodeFault:
-		return fmt.Sprintf("has a fault on %s: %s", node, w.Fault), d.command(nodeRole, logsCommand)
+		return fmt.Sprintf("has a fault on %s: %s", node, w.Fault), wd.command(nodeRole, logsCommand)
 	case clustervolume.NoNodePlugin:
-		return fmt.Sprintf("cannot be attached to %s, where no node plugin of driver %s has answered", node, d.driver), d.command(nodeRole, "ctl explain ")
+		return fmt.Sprintf("cannot be attached to %s, where no node plugin of driver %s has answered", node, wd.driver), wd.command(nodeRole, "ctl explain ")
 	case clustervolume.InUse:
-		return fmt.Sprintf("is needed on another node, and in use on %s by %s", node, d.tasks(w.Tasks)), freeingStep(d.snap, d.name, w.Tasks)
+		return fmt.Sprintf("is needed on another node, and in use on %s by %s", node, wd.tasks(w.Tasks)), freeingStep(wd.snap, wd.name, w.Tasks)
 	case clustervolume.StoppingTask:
-		return fmt.Sprintf("stays on %s until the end of %s", node, d.tasks(w.Tasks)), "ctl node ps " + ref
+		return fmt.Sprintf("stays on %s until the end of %s", node, wd.tasks(w.Tasks)), "ctl node ps " + ref
 	case clustervolume.NodeConfirmation:
-		return "waits until " + node + " confirms that it is not mounted there", d.command(nodeRole, logsCommand)
+		return "waits until " + node + " confirms that it is not mounted there", wd.command(nodeRole, logsCommand)
 	case clustervolume.NodeExpansion:
-		return "has grown, and its file system grows when a task has mounted it", inspectCommand(d.name)
+		return "has grown, and its file system grows when a task has mounted it", inspectCommand(wd.name)
 	}
-	return "is not ready", inspectCommand(d.name)
+	return "is not ready", inspectCommand(wd.name)
 }
 
 // withoutDriver returns the way out of a call that never succeeds, or "".
-func (d wording) withoutDriver(w clustervolume.Wait) string {
+func (wd wording) withoutDriver(w clustervolume.Wait) string {
 	if w.Cause == clustervolume.DriverCall {
 		return ""
 	}
 	switch w.Action {
 	case clustervolume.Unpublish, clustervolume.UnpublishAll:
-		return "if you have detached it in the storage system: ctl volume detach --force " + d.name
+		return "if you have detached it in the storage system: ctl volume detach --force " + wd.name
 	case clustervolume.Expand:
-		return fmt.Sprintf("to take the growth back: ctl volume update --required-bytes %d %s", d.volume.GetInfo().GetFulfilledBytes(), d.name)
+		return fmt.Sprintf("to take the growth back: ctl volume update --required-bytes %d %s", wd.volume.GetInfo().GetFulfilledBytes(), wd.name)
 	case clustervolume.Create, clustervolume.Adopt, clustervolume.Delete:
-		return "to remove it without the driver: ctl volume rm --keep-data " + d.name
+		return "to remove it without the driver: ctl volume rm --keep-data " + wd.name
 	}
 	return ""
 }
@@ -118,29 +118,29 @@ func outcome(a clustervolume.Action, node string) string {
 	}[a]
 }
 
-func (d wording) lost(node id.ID) string {
-	n, name := d.snap.Node(node), display.NodeNameOf(d.snap, node)
+func (wd wording) lost(node id.ID) string {
+	n, name := wd.snap.Node(node), display.NodeNameOf(wd.snap, node)
 	switch since := n.GetStatus().GetLostSince(); {
 	case n == nil:
 		return "the removed node " + name
 	case since != 0:
-		return name + ", which is down for " + display.Duration(d.snap.Now().Sub(time.Unix(0, since)))
+		return name + ", which is down for " + display.Duration(wd.snap.Now().Sub(time.Unix(0, since)))
 	}
 	return name + ", which is down"
 }
 
-func (d wording) tasks(all []*store.Task) string {
-	return cmp.Or(display.TaskNames(d.snap, visible(d.snap, all)), "a task without a team")
+func (wd wording) tasks(all []*store.Task) string {
+	return cmp.Or(display.TaskNames(wd.snap, visible(wd.snap, all)), "a task without a team")
 }
 
 const logsCommand = "ctl service logs --tail 20 "
 
 // command completes a command with the service that has a role, or returns the one that creates this service.
-func (d wording) command(r role, prefix string) string {
-	if svc := r.service(d.snap, d.driver); svc != nil {
+func (wd wording) command(r role, prefix string) string {
+	if svc := r.service(wd.snap, wd.driver); svc != nil {
 		return prefix + svc.GetSpec().GetName()
 	}
-	return r.createCommand(d.driver)
+	return r.createCommand(wd.driver)
 }
 
 // NodePluginStep returns the next step for a task that finds no node with a working plugin for v.
