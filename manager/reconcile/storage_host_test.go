@@ -17,7 +17,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// mistypedImage is an image that each storageHost rejects.
+// mistypedImage is an image that each storageHost rejects until the next update. Endless rejections would allow no rest.
 const mistypedImage = "postgers"
 
 // A storageHost models an agent with its containers and mounts. Without a connection, it continues with its last assignments.
@@ -159,7 +159,7 @@ func (h *storageHost) stepTasks() {
 		case state == taskstate.Running, c.exclusive && h.leaseEnded:
 		case state < taskstate.Preparing:
 			h.states[t.ID] = taskstate.Preparing
-		case spec.GetImage() == mistypedImage:
+		case spec.GetImage() == mistypedImage && t.Revision == h.assigned.Service(t.Service).GetTarget():
 			h.end(t.ID, taskstate.Rejected)
 		case t.Held():
 			h.states[t.ID] = taskstate.Ready
