@@ -20,7 +20,7 @@ vm-test-%: lab-packages deb one-file
 	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
-		{ ./test.sh 1 && ./one-file.sh 1 && ./programs.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
+		{ ./test.sh 1 && ./one-file.sh 1 && ./programs.sh 1 && ./network.sh 2 3 && ./csi-nfs.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
 
 # KEY is the SSH key that signs the release, and RELEASE its folder. With PUBLIC_KEY, the files are the same, but have no signature.
 RELEASE ?= bin/release/$(VERSION)
