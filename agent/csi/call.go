@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/containerd/errdefs"
@@ -81,14 +82,14 @@ func (m *Manager) call(ctx context.Context, task id.ID, method string, request, 
 }
 
 // leaderMethod matches the methods that the leader may call. The agent alone calls those of the Node service.
-var leaderMethod = regexp.MustCompile(`^/csi\.v1\.(Identity|Controller)/[A-Za-z]{1,64}$`)
+var leaderMethod = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^/csi\.v1\.(Identity|Controller)/[A-Za-z]{1,64}$`) })
 
 // CallDriver passes a call of the leader to the controller plugin that a task of this node declares.
 func (m *Manager) CallDriver(ctx context.Context, req *dispatchv1.CallDriverRequest) (*dispatchv1.CallDriverResponse, error) {
 	refuse := func(kind error, format string, arg any) error {
 		return rpc.Errorf(kind, "call driver %.70q: "+format, req.GetDriver(), arg)
 	}
-	if !leaderMethod.MatchString(req.GetMethod()) {
+	if !leaderMethod().MatchString(req.GetMethod()) {
 		return nil, refuse(errdefs.ErrInvalidArgument, "%.100q is no method of CSI's Identity or Controller service", req.GetMethod())
 	}
 	task := idOf(req.GetTask())

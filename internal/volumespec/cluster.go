@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"sync"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -24,11 +25,11 @@ const (
 )
 
 // driverName is the form that CSI prescribes.
-var driverName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$`)
+var driverName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$`) })
 
 // ValidateCSIDriver returns an error if a CSI driver cannot have the name. A valid name is also a safe file name.
 func ValidateCSIDriver(name string) error {
-	if !driverName.MatchString(name) || name == LocalDriver {
+	if !driverName().MatchString(name) || name == LocalDriver {
 		return fmt.Errorf("CSI driver %.70q: want a name like nfs.csi.k8s.io, of at most 63 letters, digits, . and -", name)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"google.golang.org/protobuf/proto"
@@ -25,8 +26,8 @@ const (
 
 var (
 	// csiWord is the form of the key of a secret, of a file system type, and of the value of a topology segment.
-	csiWord     = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,128}$`)
-	topologyKey = regexp.MustCompile(`^([a-z0-9.-]{1,63}/)?[a-zA-Z0-9_.-]{1,63}$`)
+	csiWord     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,128}$`) })
+	topologyKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([a-z0-9.-]{1,63}/)?[a-zA-Z0-9_.-]{1,63}$`) })
 )
 
 // ValidateCluster returns one ErrInvalidArgument with all faults of the settings of a cluster volume, or nil. It quotes no
@@ -73,7 +74,7 @@ func validateOptions(f *faults.List, options map[string]string) {
 func validateAccess(f *faults.List, a *modelv1.VolumeAccess) {
 	_, known := modelv1.VolumeAccess_Scope_name[int32(a.GetScope())]
 	f.Check(known, "scope %d: want single or multi", a.GetScope())
-	f.Check(a.GetFsType() == "" || csiWord.MatchString(a.GetFsType()), "file system type %.60q: want a name like ext4", a.GetFsType())
+	f.Check(a.GetFsType() == "" || csiWord().MatchString(a.GetFsType()), "file system type %.60q: want a name like ext4", a.GetFsType())
 	all := strings.Join(a.GetMountOptions(), ",")
 	f.Check(len(all) <= maxCSIBytes && isLine(all), "mount options: want one line of at most %d bytes", maxCSIBytes)
 	f.Check(!slices.Contains(a.GetMountOptions(), ""), "mount options: one is empty")
@@ -88,7 +89,7 @@ func validateSecrets(f *faults.List, secrets []*modelv1.VolumeSecret) {
 	seen := make(map[string]bool)
 	for _, s := range secrets {
 		key := s.GetKey()
-		f.Check(csiWord.MatchString(key), "secret key %.60q: want 1 to 128 letters, digits, _, . and -", key)
+		f.Check(csiWord().MatchString(key), "secret key %.60q: want 1 to 128 letters, digits, _, . and -", key)
 		f.Check(!seen[key], "secret key %.60q: it is used twice", key)
 		f.Check(s.GetName() != "" || len(s.GetSecret()) > 0, "secret key %.60q: want KEY:SECRET", key)
 		seen[key] = true
@@ -103,7 +104,7 @@ func validateTopologies(f *faults.List, topologies []*modelv1.Topology) {
 	for i, t := range topologies {
 		valid := len(t.GetSegments()) > 0 && proto.Size(t) <= maxCSIBytes
 		for key, value := range t.GetSegments() {
-			valid = valid && topologyKey.MatchString(key) && csiWord.MatchString(value)
+			valid = valid && topologyKey().MatchString(key) && csiWord().MatchString(value)
 		}
 		f.Check(valid, "topology %d: want segments like example.com/zone=a, of at most %d bytes", i+1, maxCSIBytes)
 	}
