@@ -36,7 +36,7 @@ TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh 
 	curl=curl mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
 
-.PHONY: as-root packages lab-packages backup-packages database-packages
+.PHONY: as-root packages lab-packages backup-packages database-packages fuse-packages
 
 # A target that needs root says so before it builds for minutes.
 as-root:
@@ -50,6 +50,9 @@ backup-packages:
 
 database-packages:
 	@tools/packages.sh psql=postgresql-client
+
+fuse-packages:
+	@tools/packages.sh fusermount3=fuse3
 
 lab-packages:
 	@tools/packages.sh $(LAB_PACKAGES)
