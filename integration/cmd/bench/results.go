@@ -129,7 +129,7 @@ func (res *results) finish(played []scenario) error {
 			if of, ok := strings.CutSuffix(metric, againstBase); ok {
 				res.compare(s, metric, of)
 			} else if of, ok := strings.CutPrefix(metric, worstOf); ok {
-				if r := res.find(s.String(), of); r != nil {
+				if r := res.find(s.String(), of); r != nil && len(r.values) > 0 {
 					res.record(s, metric, r.unit, plain, slices.Max(r.values))
 				}
 			}
