@@ -67,6 +67,10 @@ func volumesBeside(ctx context.Context, api controlv1.ControlClient, s *state.Se
 	return resp.GetVolumes()
 }
 
+func nodesDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) view.Details {
+	return view.Details{ClusterVolumes: clusterVolumes(ctx, api, nil)}
+}
+
 func clusterVolumes(ctx context.Context, api controlv1.ControlClient, filter *controlv1.Filter) (all []*controlv1.ClusterVolumeView) {
 	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListClusterVolumesResponse, error) {
 		return api.ListClusterVolumes(ctx, &controlv1.ListClusterVolumesRequest{Filter: filter, Page: page})

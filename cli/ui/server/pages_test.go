@@ -39,7 +39,7 @@ var goldenPages = map[string]map[string]string{
 	"teams":     {"teams": "/teams"},
 	"member":    {"teams": "/teams", "node": "/nodes/w06"},
 	"weak":      {"security": "/security"},
-	"storage":   {"service": "/services/shop_orders-db", "stack": "/stacks/shop", "node": "/nodes/w09"},
+	"storage":   {"service": "/services/shop_orders-db", "stack": "/stacks/shop", "node": "/nodes/w09", "nodes": "/nodes"},
 	"large":     {"overview": "/"},
 }
 

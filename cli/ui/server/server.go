@@ -57,7 +57,7 @@ var routes = map[string]route{
 	"/services":       {page: view.Services},
 	"/services/{ref}": {page: view.Service, details: serviceDetails, interval: 5 * time.Second, scope: view.ServiceScope, patience: detailsPatience},
 	"/stacks/{ref}":   {page: view.Stack, details: stackDetails, interval: time.Minute},
-	"/nodes":          {page: view.Nodes},
+	"/nodes":          {page: view.Nodes, details: nodesDetails, interval: 10 * time.Second},
 	"/nodes/{ref}":    {page: view.Node, details: nodeDetails, interval: 5 * time.Second},
 	"/network":        {page: view.Network, details: networkDetails, interval: 30 * time.Second},
 	"/teams":          {page: view.Teams, details: teamDetails, interval: 5 * time.Second},

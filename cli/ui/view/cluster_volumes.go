@@ -30,18 +30,23 @@ func volumeAdvice(v *controlv1.ClusterVolumeView) string {
 	return strings.TrimPrefix(v.GetObstacle()+"; next: "+v.GetNext(), "; ")
 }
 
-// attachments returns a row for each cluster volume. Those with an obstacle come first, because pages cut long lists.
+// attachments returns the first rows for the cluster volumes of a service or node.
 func attachments(volumes []*controlv1.ClusterVolumeView) []setting {
+	return atMost(volumeRows("Attachment", volumes), maxRows)
+}
+
+// volumeRows returns a row for each cluster volume. Those with an obstacle come first.
+func volumeRows(title string, volumes []*controlv1.ClusterVolumeView) []setting {
 	var waiting, others []setting
 	for _, v := range volumes {
-		row := setting{"Attachment", v.GetVolume().GetSpec().GetName() + ": " + volumePlace(v), volumeAdvice(v)}
+		row := setting{title, v.GetVolume().GetSpec().GetName() + ": " + volumePlace(v), volumeAdvice(v)}
 		if v.GetObstacle() != "" {
 			waiting = append(waiting, row)
 		} else {
 			others = append(others, row)
 		}
 	}
-	return atMost(append(waiting, others...), maxRows)
+	return append(waiting, others...)
 }
 
 func mountedBy(svc *state.Service, volumes []*controlv1.ClusterVolumeView) []*controlv1.ClusterVolumeView {

@@ -118,7 +118,8 @@ func Nodes(r Request) *Page {
 		More            *link
 		Command         string
 		HasCertificates bool
-	}{rows, next, r.command("ctl node ls"), !r.Swarm.InTeams})
+		Volumes         []setting
+	}{rows, next, r.command("ctl node ls"), !r.Swarm.InTeams, volumeRows("Cluster volume", r.Details.ClusterVolumes)})
 }
 
 type nodePage struct {
