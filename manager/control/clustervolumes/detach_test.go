@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/manager/clustervolume"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -133,4 +134,20 @@ func TestExplainNamesWhatKeepsATaskFromItsVolume(t *testing.T) {
 			w.wantExplained(tt.object, "next: "+tt.next)
 		})
 	}
+}
+
+func TestExplainShowsHowTwoServicesWithOneVolumeMove(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.database()
+		w.must(w.service("copier", reads("data")))
+		w.run()
+		for _, service := range []string{"db", "copier"} {
+			w.must(w.change(service, `template {placement {constraints: "node.hostname==dev03"}}`))
+		}
+		w.run()
+		w.wantExplained("db", "next: to free it, ctl service scale copier=0")
+		w.must(w.Update("copier", func(r *controlv1.UpdateServiceRequest) { r.GetSpec().GetReplicated().Replicas = 0 }))
+		w.run()
+		w.wantView("data", "attached on dev03 [db.1]")
+	})
 }

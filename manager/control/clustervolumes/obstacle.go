@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/clustervolume"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -30,6 +31,9 @@ type Obstacle struct {
 // IsFault distinguishes faults and lost nodes from the steps of normal work.
 func (o Obstacle) IsFault() bool { return o.Cause <= clustervolume.Failover }
 
+// hiddenFault replaces the text of a driver for teams. That text can quote servers, options and their passwords.
+const hiddenFault = "a call of its driver fails or hangs"
+
 // Obstacles returns all that a volume waits for, first what needs an operator. The words name no object that snap hides from a team.
 func Obstacles(snap *store.Snapshot, v *modelv1.ClusterVolume) (all []Obstacle) {
 	words := wording{snap, v, v.GetSpec().GetName(), v.GetSpec().GetDriver()}
@@ -37,6 +41,9 @@ func Obstacles(snap *store.Snapshot, v *modelv1.ClusterVolume) (all []Obstacle) 
 		o := Obstacle{Cause: w.Cause, Action: w.Action, Nodes: w.Silent, Otherwise: words.withoutDriver(w)}
 		if !w.Node.IsZero() {
 			o.Nodes = []id.ID{w.Node}
+		}
+		if snap.IsForTeams() {
+			w.Fault = hiddenFault
 		}
 		if o.Text, o.Next = words.describe(w); snap.IsForTeams() && len(w.Tasks) == 0 {
 			o.Next, o.Otherwise = askAdmin(words.name), ""
@@ -149,6 +156,17 @@ func NodePluginStep(snap *store.Snapshot, v *modelv1.ClusterVolume) string {
 		return askAdmin(v.GetSpec().GetName())
 	}
 	return wording{snap: snap, driver: v.GetSpec().GetDriver()}.command(nodeRole, "ctl explain ")
+}
+
+// OtherUserStep returns the command that frees a single volume from the tasks of other services, or "" if it has none.
+func OtherUserStep(snap *store.Snapshot, v *modelv1.ClusterVolume, service id.ID) string {
+	others := slices.DeleteFunc(slices.Collect(snap.Whole().TasksByClusterVolume(idOf(v.GetId()))), func(t *store.Task) bool {
+		return t.Service == service || !t.HoldsReplica()
+	})
+	if len(others) == 0 || !volumespec.IsSingle(v) {
+		return ""
+	}
+	return freeingStep(snap, v.GetSpec().GetName(), others)
 }
 
 func inspectCommand(volume string) string { return "ctl volume inspect --pretty " + volume }

@@ -2,13 +2,17 @@ package clustervolumes_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/manager/clustervolume"
+	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/teams"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 func TestATeamRunsNoDriverAndMountsOnlyItsOwnVolumes(t *testing.T) {
@@ -39,10 +43,11 @@ func TestATeamSeesItsVolumeWithoutOptionsDriversAndOtherUsers(t *testing.T) {
 		w.must(w.service("copier", reads("shop-data"), onWorker))
 		w.asTeam()
 		w.must(w.service("shop-db", writes("shop-data")))
+		w.edit = busyMounts
 		for _, w.failing = range []clustervolume.Action{clustervolume.Publish, 0} {
 			w.run()
-			got := fmt.Sprint(get(w, w.API.ListClusterVolumes), w.FormatAnswer("shop-data"), w.FormatAnswer("shop-db"))
-			for _, hidden := range []string{"bank", "nas/", "copier", "disks", "no controller"} {
+			got := fmt.Sprint(get(w, w.API.ListClusterVolumes), get(w, w.API.ListTasks), get(w, w.API.ListNodes), w.FormatAnswer("shop-data"), w.FormatAnswer("shop-db"))
+			for _, hidden := range []string{"bank", "nas/", "copier", "disks", "no controller", "no pool", "is busy"} {
 				if strings.Contains(got, hidden) {
 					w.Errorf("got %s, want no %q", got, hidden)
 				}
@@ -50,6 +55,18 @@ func TestATeamSeesItsVolumeWithoutOptionsDriversAndOtherUsers(t *testing.T) {
 		}
 		w.wantView("shop-data", "attached on dev02 [shop-db.1]")
 		w.WantRefusal(try(w, w.API.Explain, ref("bank")), errdefs.IsNotFound, "found", "")
+	})
+}
+
+func TestATeamReadsNoTextOfADriverInTheAnswerOfANode(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.database()
+		task := slices.Collect(w.Snapshot().TasksWithClusterVolumes())[0]
+		answer := &dispatchv1.ListPullsResponse{Retries: []*dispatchv1.Retry{{Task: task.ID.Bytes(), Reason: "waiting for volume data: mount nas/: denied"}}}
+		teams.NodeScope{Snapshot: w.Snapshot()}.Filter(answer)
+		if got := answer.GetRetries()[0].GetReason(); got != "waiting for volume data" {
+			w.Errorf("got %q, want only the volume", got)
+		}
 	})
 }
 
@@ -61,5 +78,22 @@ func TestNoTeamOwnsTheSecretOfAVolume(t *testing.T) {
 		w.refused(w.volume("shop-data", `secrets {key: "a" name: "shop-key"}`), "team shop could change secret shop-key", "ctl secret create")
 		w.must(w.volume("data", `secrets {key: "a" name: "bank-key"}`))
 		w.refused(try(w, w.CreateTeam, `spec {name: "bank"}`), "volume data gives secret bank-key to its driver", "")
+	})
+}
+
+func TestTheEventsOfATeamLackTheTextOfADriver(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.Store.Observe(w.Events)
+		first := w.Snapshot().Index()
+		w.failing = clustervolume.Create
+		w.must(w.volume("data", ""))
+		w.run()
+		hasText := func(e events.Entry) bool { return strings.Contains(e.Event.String(), "no pool") }
+		if slices.ContainsFunc(events.Scoped{Reader: w.Events, Snapshot: w.Snapshot}.After(first).Entries, hasText) {
+			w.Error("a team reads the text")
+		}
+		if !slices.ContainsFunc(w.Events.After(first).Entries, hasText) {
+			w.Error("an operator does not read the text")
+		}
 	})
 }

@@ -79,6 +79,9 @@ func stateOf(v *modelv1.ClusterVolume) string {
 // dropStorageDetails removes the names of servers and secrets, which a team does not need for a mount.
 func dropStorageDetails(v *modelv1.ClusterVolume) {
 	v.Spec.Options, v.Spec.Secrets, v.Spec.Handle = nil, nil, ""
+	if v.GetFault() != "" {
+		v.Fault = hiddenFault
+	}
 	if access := v.GetSpec().GetAccess(); access != nil {
 		access.MountOptions = nil
 	}

@@ -13,6 +13,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+const driverFailed = "driver-failed"
+
 // clusterVolume adds the events of a cluster volume. They contain no options and contexts, which can have passwords.
 func (eb *eventBuilder) clusterVolume(x id.ID, old, v *modelv1.ClusterVolume) {
 	spec := cmp.Or(v, old).GetSpec()
@@ -41,7 +43,7 @@ func (eb *eventBuilder) clusterVolume(x id.ID, old, v *modelv1.ClusterVolume) {
 		}
 	}
 	if v.GetFault() != "" && old.GetFault() == "" {
-		add("driver-failed", v.GetFault(), nil, map[string]string{})
+		add(driverFailed, v.GetFault(), nil, map[string]string{})
 	}
 }
 

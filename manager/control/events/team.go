@@ -3,6 +3,8 @@ package events
 import (
 	"cmp"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -42,6 +44,9 @@ func (s Scoped) After(index uint64) Page {
 	for i, e := range p.Entries {
 		if !snap.InScope(ownedName(e.Event)) {
 			p.Entries[i] = Entry{Index: e.Index, At: e.At}
+		} else if e.Event.GetAction() == driverFailed { // the text of a driver can quote servers and options
+			p.Entries[i].Event = proto.CloneOf(e.Event)
+			p.Entries[i].Event.Reason = ""
 		}
 	}
 	return p

@@ -195,6 +195,10 @@ func (e *explainer) storageRemedy(t *store.Task, refusals []reconcile.Refusal, r
 	switch first := byRemedy(refusals)[0]; first.Cause {
 	case schedule.VolumeUnavailable, schedule.OtherTopology:
 		r.command = "ctl volume inspect --pretty " + volumes[0].GetSpec().GetName()
+	case schedule.ViolatedConstraint: // the other users of a volume do not follow an update
+		for _, v := range volumes {
+			r.command = cmp.Or(clustervolumes.OtherUserStep(e.snap, v, t.Service), r.command)
+		}
 	case schedule.VolumeLimit:
 		r.command = "ctl volume ls --cluster"
 	case schedule.NoDriver:

@@ -2,6 +2,7 @@ package teams
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -76,6 +77,11 @@ func (s NodeScope) Filter(response proto.Message) {
 		}
 	case *dispatchv1.ListPullsResponse:
 		r.Retries = slices.DeleteFunc(r.Retries, func(retry *dispatchv1.Retry) bool { return s.Task(idOf(retry.GetTask())) == nil })
+		for _, retry := range r.GetRetries() {
+			if strings.HasPrefix(retry.GetReason(), "waiting for volume ") { // the text of a driver follows, which can quote servers and options
+				retry.Reason, _, _ = strings.Cut(retry.GetReason(), ": ")
+			}
+		}
 		r.Pulls = slices.DeleteFunc(r.Pulls, func(p *dispatchv1.Pull) bool { return !s.hasImage(p.GetImage()) })
 	}
 }
