@@ -97,6 +97,7 @@ func (v *volume) next(newID func() id.ID) Step {
 		v.verify(next)
 	default:
 		v.endAttachments(next)
+		v.dropSharedAttachment(next)
 		v.beginAttachments(next, newID)
 		v.settleSize(next.GetInfo())
 	}
@@ -117,12 +118,33 @@ func (v *volume) endAttachments(next *modelv1.ClusterVolume) {
 	}
 }
 
+// dropSharedAttachment ends an attachment without its call, if that would take the volume from another one. Two nodes have the
+// same id in the driver when a host has joined again or was cloned, or when a worker reports a false one.
+func (v *volume) dropSharedAttachment(next *modelv1.ClusterVolume) {
+	for i, a := range v.GetAttachments() {
+		shares := func(other *modelv1.VolumeAttachment) bool {
+			return other != a && other.GetDriverNodeId() == a.GetDriverNodeId()
+		}
+		if v.actionFor(a) == Unpublish && slices.ContainsFunc(v.GetAttachments(), shares) {
+			next.Attachments = slices.Delete(next.Attachments, i, i+1)
+			return
+		}
+	}
+}
+
+// isLeaving reports whether the driver is to detach the volume from a host. That call could undo a new attachment.
+func (v *volume) isLeaving(driverNodeID string) bool {
+	return slices.ContainsFunc(v.GetAttachments(), func(a *modelv1.VolumeAttachment) bool {
+		return a.GetDriverNodeId() == driverNodeID && v.actionFor(a) == Unpublish
+	})
+}
+
 func (v *volume) beginAttachments(next *modelv1.ClusterVolume, newID func() id.ID) {
 	for _, node := range v.wanted {
 		if volumespec.IsSingle(next) && len(next.GetAttachments()) > 0 {
 			return
 		}
-		if name := v.plugin(v.snap.Node(node)).GetNodeId(); name != "" && volumespec.AttachmentTo(next, node[:]) == nil {
+		if name := v.plugin(v.snap.Node(node)).GetNodeId(); name != "" && volumespec.AttachmentTo(next, node[:]) == nil && !v.isLeaving(name) {
 			next.Attachments = append(next.Attachments,
 				&modelv1.VolumeAttachment{Id: newID().Bytes(), Node: node.Bytes(), DriverNodeId: name, State: volumespec.Attaching})
 		}

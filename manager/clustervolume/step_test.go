@@ -4,10 +4,13 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -179,7 +182,7 @@ func TestANodeWithAStaleMountDoesNotGetTheVolume(t *testing.T) {
 
 func TestARestoredAttachmentIsVerifiedByItsMountInTheNewHistory(t *testing.T) {
 	s := newSwarm(t)
-	task := s.runOnA(s.db)
+	task := s.runOnA(s.web)
 	s.restore()
 	s.advance()
 	s.wantWaits(Unverified)
@@ -226,8 +229,9 @@ func TestARestoredVolumeWithoutAMountIsDetachedFromAllNodes(t *testing.T) {
 	}
 }
 
-func TestTheMountOfARestoredVolumeWithFailoverProvesNothing(t *testing.T) {
-	s := newSwarm(t, failover)
+// The volume can have got failover after the backup.
+func TestAfterARestoreTheMountOfAnExclusiveWriterProvesNothing(t *testing.T) {
+	s := newSwarm(t)
 	task := s.runOnA(s.db)
 	s.restore()
 	s.report(a, mounted)
@@ -263,4 +267,57 @@ func TestTheRemovalOfAnUnconfirmedAdoptionMakesNoCall(t *testing.T) {
 	if s.advance(); s.volume() != nil {
 		t.Errorf("the record remains: %v", s.volume())
 	}
+}
+
+func TestAConfirmationOfSilentHostsDoesNotCoverAWriterThatIsLostLater(t *testing.T) {
+	s := newSwarm(t)
+	s.runOnA(s.web)
+	s.restore()
+	s.report(b, mounted, underOtherID)
+	s.report(a, mounted)
+	s.edit(func(v *modelv1.ClusterVolume) { v.SilentHostsOff = true })
+	s.advance()
+	s.lose(a)
+	s.report(b)
+	s.advance()
+	s.wantWaits(LostNode)
+}
+
+// shareHost gives b the driver's id of a, as if that host had joined again.
+func (s *swarm) shareHost() {
+	d := proto.CloneOf(s.Snapshot().Node(b).GetDescription())
+	d.CsiNodes[0].NodeId = "a"
+	s.write(func(tx *store.Tx) error { return tx.NodeSeen(&logv1.NodeObservation{Node: b[:], Description: d}) })
+}
+
+func TestOnlyTheLastAttachmentOfAHostEndsWithACall(t *testing.T) {
+	s := newSwarm(t, multi)
+	s.shareHost()
+	first, second := s.runOnA(s.web), s.place(s.web, b)
+	s.advance()
+	s.report(b)
+	s.answer(Publish)
+	s.report(b, mounted)
+	s.end(first)
+	s.advance()
+	s.report(a)
+	s.advance()
+	s.wantState(a, 0)
+	s.end(second)
+	s.advance()
+	s.report(b)
+	s.answer(Unpublish)
+}
+
+func TestNoAttachmentBeginsDuringADetachFromTheSameHost(t *testing.T) {
+	s := newSwarm(t, multi)
+	s.shareHost()
+	s.end(s.runOnA(s.web))
+	s.advance()
+	s.report(a)
+	s.place(s.web, b)
+	s.advance(Unpublish)
+	s.wantState(b, 0)
+	s.answer(Unpublish)
+	s.wantState(b, volumespec.Attaching)
 }

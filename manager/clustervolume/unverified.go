@@ -45,13 +45,19 @@ func (v *volume) survey() (s survey) {
 		}
 	}
 	if v.GetSilentHostsOff() {
-		s.silent = nil
+		s.silent = slices.DeleteFunc(s.silent, v.isConfirmedOff)
 	}
 	return s
 }
 
-// verify ends the mark if only the recorded attachment is mounted. Before UnpublishAll it makes that attachment DETACHING, so
-// that a node which returns during the calls cannot verify it.
+// isConfirmedOff is false for a recorded node that has reported its mount, and was lost after the operator's confirmation.
+func (v *volume) isConfirmedOff(silent id.ID) bool {
+	a := volumespec.AttachmentTo(v.ClusterVolume, silent[:])
+	return a == nil || a.GetHostOff() || !v.reportOf(a).GetMounted()
+}
+
+// verify ends the mark if only the recorded attachment is mounted, under its writer. Before UnpublishAll it makes that attachment
+// DETACHING, so that a node which returns during the calls cannot verify it.
 func (v *volume) verify(next *modelv1.ClusterVolume) {
 	s := v.survey()
 	for _, a := range next.GetAttachments() {
@@ -59,7 +65,7 @@ func (v *volume) verify(next *modelv1.ClusterVolume) {
 		case s.isUnmounted():
 			a.State = volumespec.Detaching
 		case a.GetState() == volumespec.Detaching, !v.reportOf(a).GetMounted(), v.isMountedElsewhere(a):
-		case !v.mayBeStale(a):
+		case v.hasKeptItsWriter(a):
 			next.Unverified, next.SilentHostsOff = false, false
 		case !slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.isStopping): // the agent kills the users of a vanished attachment
 			next.Attachments = nil // so the node unmounts, and UnpublishAll follows
@@ -67,11 +73,13 @@ func (v *volume) verify(next *modelv1.ClusterVolume) {
 	}
 }
 
-// mayBeStale reports whether a mount can have outlasted its attachment after the backup, so that it proves nothing. The leader
-// takes a volume from a mount in a failover, and from a host that was switched off.
-func (v *volume) mayBeStale(a *modelv1.VolumeAttachment) bool {
+// hasKeptItsWriter reports whether a writer can have run on the node of a without a break. Any other mount can have outlasted its
+// attachment after the backup: the leader takes a volume from a mount when a lease or a power-off has ended all writers. The
+// settings of the volume prove nothing, because they are as old as the backup.
+func (v *volume) hasKeptItsWriter(a *modelv1.VolumeAttachment) bool {
 	rebooted := v.node(a).GetStatus().GetRebootedAt()
-	return v.GetSpec().GetFailover() || rebooted != 0 && rebooted >= v.snap.Cluster().GetHistoryAt()
+	sameBoot := rebooted == 0 || rebooted < v.snap.Cluster().GetHistoryAt()
+	return sameBoot && slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.writesWithoutLease)
 }
 
 func (v *volume) isStopping(t *store.Task) bool {
