@@ -35,6 +35,10 @@ type storageCluster struct {
 	rng *rand.Rand
 	// attachments counts the ids of attachments, and plans the services that rounds have planned.
 	attachments, plans int
+	// explain, if set, must have words for each wait.
+	explain explainFunc
+	// delayed has the number of steps for which each result of unfoundedDelays has lasted.
+	delayed map[string]int
 }
 
 // A diskFault is the way in which the calls for a disk go wrong.
@@ -152,6 +156,9 @@ func (c *storageCluster) confirmHostsOff(d *modelDisk) {
 		}
 		if w.Cause == clustervolume.Unverified && !slices.ContainsFunc(w.Silent, mayRun) {
 			v.SilentHostsOff = true
+			if a := soleAttachment(v); slices.Contains(w.Silent, idOf(a.GetNode())) {
+				a.HostOff, a.State = true, volumespec.Detaching
+			}
 		}
 	}
 	c.putVolume(v)

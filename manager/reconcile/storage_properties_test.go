@@ -1,14 +1,17 @@
 package reconcile
 
 import (
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/clustervolume"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,7 +19,7 @@ import (
 //
 //  1. Only one host has a single volume: in the records, in the storage system, and with containers. No attachment begins
 //     for a held task.
-//  2. An attachment without a running user makes progress, or has an obstacle that clustervolume.Waits shows.
+//  2. An attachment without a running user makes progress, or has an obstacle that "ctl explain" shows.
 //  3. A volume that fails or hangs delays no other one.
 
 // checkStep checks what must hold at any time.
@@ -39,7 +42,61 @@ func (c *storageCluster) checkStep() {
 				c.fail("property 2: volume %s stays on %s without a user or a reason", d.name, a.GetDriverNodeId())
 			}
 		}
+		c.checkExplained(d)
 	}
+	c.checkProgress()
+}
+
+// checkExplained wants a finding for each wait of d, with its node, its fault and a command.
+func (c *storageCluster) checkExplained(d *modelDisk) {
+	waits := c.waits(d)
+	if c.explain == nil || len(waits) == 0 {
+		return
+	}
+	findings := c.explain(c.db, d.id.String())
+	for _, w := range waits {
+		node := c.store.Snapshot().Node(w.Node).GetDescription().GetHostname()
+		if !slices.ContainsFunc(findings, func(f *controlv1.Finding) bool {
+			return strings.Contains(f.GetCause(), node) && strings.Contains(f.GetCause(), w.Fault) && strings.Contains(f.GetCommand(), "ctl ")
+		}) {
+			c.fail("property 2: volume %s waits for %+v, and explain shows %v", d.name, w, findings)
+		}
+	}
+}
+
+// maxDelay is the number of steps that random delays and lost answers can add to an action. A faulty volume must add none.
+const maxDelay = 30
+
+func (c *storageCluster) checkProgress() {
+	delayed := make(map[string]int)
+	for _, text := range c.unfoundedDelays(false) {
+		if delayed[text] = c.delayed[text] + 1; delayed[text] > maxDelay {
+			c.fail("property 3: for %d steps, %s", maxDelay, text)
+		}
+	}
+	c.delayed = delayed
+}
+
+// unfoundedDelays describes the volumes and tasks that wait without an obstacle of their own in the model.
+func (c *storageCluster) unfoundedDelays(atRest bool) (all []string) {
+	for _, d := range c.disks {
+		for _, w := range c.waits(d) {
+			if (atRest || !c.mayAwaitTimer(w)) && !c.isObstacle(d, w) {
+				all = append(all, fmt.Sprintf("volume %s waits without an obstacle of its own: %+v", d.name, w))
+			}
+		}
+	}
+	for t := range c.store.Snapshot().Tasks() {
+		if starts := isPlaced(t) && !t.Held() && !running(t); starts && c.answers(t.Node) && !c.hasWaitingVolume(t) {
+			all = append(all, fmt.Sprintf("task %s of service %d does not start, although none of its volumes waits", t.ID, t.Service[15]))
+		}
+	}
+	return all
+}
+
+// mayAwaitTimer is true for a wait that can last until the next step of an update, or the restart of a node plugin.
+func (c *storageCluster) mayAwaitTimer(w clustervolume.Wait) bool {
+	return w.Cause == clustervolume.InUse || w.Cause == clustervolume.NodeFault && !c.host(w.Node).runs(isPlugin)
 }
 
 func (c *storageCluster) hasUser(d *modelDisk, a *modelv1.VolumeAttachment, matches func(*store.Task) bool) bool {
@@ -82,21 +139,14 @@ func (c *storageCluster) checkNoMount(h *storageHost, d *modelDisk) {
 
 // checkRest checks a cluster that makes no more progress. Each remaining wait needs a cause in the model.
 func (c *storageCluster) checkRest() {
+	if all := c.unfoundedDelays(true); len(all) > 0 {
+		c.fail("properties 2 and 3: %q", all)
+	}
 	for _, d := range c.disks {
-		for _, w := range c.waits(d) {
-			if !c.isObstacle(d, w) {
-				c.fail("properties 2 and 3: volume %s waits without an obstacle of its own: %+v", d.name, w)
-			}
-		}
 		for _, a := range c.record(d).GetAttachments() {
 			if !c.hasUser(d, a, wanted) && !c.showsWait(d, a) && !c.host(idOf(a.GetNode())).cutOff {
 				c.fail("property 2: volume %s rests on %s without a user or a reason", d.name, a.GetDriverNodeId())
 			}
-		}
-	}
-	for t := range c.store.Snapshot().Tasks() {
-		if starts := isPlaced(t) && !t.Held() && !running(t); starts && c.answers(t.Node) && !c.hasWaitingVolume(t) {
-			c.fail("property 3: service %d does not start, although none of its volumes waits", t.Service[15])
 		}
 	}
 	c.checkNoMissedChange()

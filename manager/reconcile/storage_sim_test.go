@@ -6,28 +6,15 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/skep-project/skep/internal/testenv"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// TestClusterVolumesKeepTheirPropertiesUnderFaults applies random faults to a storageCluster, which checks the properties.
-func TestClusterVolumesKeepTheirPropertiesUnderFaults(t *testing.T) {
-	t.Parallel()
-	seeds := uint64(8)
-	if testenv.IsLong() {
-		seeds = 200
-	}
-	for seed := range seeds {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { simulateStorage(t, seed) })
-		})
-	}
-}
 
 func TestAMountFromBeforeAMoveDoesNotVerifyARestoredAttachment(t *testing.T) {
 	t.Parallel()
@@ -35,8 +22,13 @@ func TestAMountFromBeforeAMoveDoesNotVerifyARestoredAttachment(t *testing.T) {
 		t.Run(fmt.Sprint("failover ", failover), func(t *testing.T) {
 			runStorage(t, func(c *storageCluster) {
 				s, old := &storageSim{storageCluster: c}, c.hosts[0]
-				d := c.startDatabase(func(v *modelv1.ClusterVolume) { v.Spec.Failover = failover })
+				d := c.createVolume("data")
+				c.createFrom(0, 1, mounting("data"), func(svc *modelv1.Service) { svc.Spec.Exclusive = failover })
+				c.wantOn(0, 0)
 				s.takeBackup()
+				v := proto.CloneOf(c.record(d))
+				v.Spec.Failover, d.failover = failover, failover
+				c.putVolume(v)
 				old.lose()
 				old.endLease()
 				if !failover {
@@ -95,8 +87,13 @@ type storageSim struct {
 	backup []byte
 }
 
-func simulateStorage(t *testing.T, seed uint64) {
+// An explainFunc returns the answer of "ctl explain". The package of that command imports this one.
+type explainFunc = func(db *store.DB, ref string) []*controlv1.Finding
+
+// SimulateStorage runs one simulation.
+func SimulateStorage(t *testing.T, seed uint64, explain explainFunc) {
 	s := &storageSim{storageCluster: newStorageCluster(t, storageNodes)}
+	s.explain = explain
 	s.createVolume("db", withFailover)
 	s.createVolume("files", forManyNodes)
 	for _, name := range []string{"a", "b", "c", "part-1", "part-2"} {
