@@ -38,6 +38,7 @@ type noMounts struct{}
 
 func (noMounts) Share(string) error   { return nil }
 func (noMounts) Probe(string) error   { return nil }
+func (noMounts) Flush(string) error   { return nil }
 func (noMounts) Unmount(string) error { return nil }
 
 // unmountClusterVolumes removes the users of cluster volumes and their mounts, while the node plugins still run.

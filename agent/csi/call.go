@@ -69,14 +69,10 @@ func codeOf(err error) codes.Code {
 }
 
 // call is invoke with an error that may be reported and logged.
-func (m *Manager) call(ctx context.Context, task id.ID, method string, request, response proto.Message) error {
+func (m *Manager) call(ctx context.Context, task id.ID, method string, request, response proto.Message, secrets ...string) error {
 	err := m.invoke(ctx, task, method, request, response)
 	if err == nil {
 		return nil
-	}
-	var secrets map[string]string
-	if r, ok := request.(interface{ GetSecrets() map[string]string }); ok {
-		secrets = r.GetSecrets()
 	}
 	return callError{status.Code(err), csicall.Fault(path.Base(method), err, secrets)}
 }

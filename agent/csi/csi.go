@@ -143,8 +143,7 @@ func (m *Manager) SetAttachments(list []*dispatchv1.AssignedAttachment) {
 	}
 	for x, v := range m.volumes {
 		if !proto.Equal(v.assigned, assigned[x]) {
-			v.assigned = assigned[x]
-			v.changes++
+			v.assign(assigned[x])
 		}
 		if v.interrupt != nil && m.mustUnmount(v) {
 			v.interrupt()
@@ -159,7 +158,7 @@ func (m *Manager) SetAttachments(list []*dispatchv1.AssignedAttachment) {
 func (m *Manager) SetLease(lease exec.Lease) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.lease = lease; len(m.claims) > 0 {
+	if m.lease = lease; len(m.volumes) > 0 {
 		m.wake()
 	}
 }

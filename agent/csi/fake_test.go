@@ -40,6 +40,7 @@ type storage struct {
 	answers map[string]answer // by method
 	calls   []string          // those for volumes, without "Node" and "Volume"
 	mounts  map[string]error  // the result of Probe, by path
+	flushed string            // the last mount
 	stalled chan struct{}     // Probe waits for it, unless it is nil
 }
 
@@ -138,5 +139,14 @@ func (s *storage) Probe(at string) error {
 
 func (s *storage) Unmount(dir string) error {
 	s.change(func() { maps.DeleteFunc(s.mounts, func(at string, _ error) bool { return strings.HasPrefix(at, dir) }) })
+	return nil
+}
+
+func (s *storage) Flush(at string) error {
+	s.change(func() {
+		if _, mounted := s.mounts[at]; mounted {
+			s.flushed = at
+		}
+	})
 	return nil
 }

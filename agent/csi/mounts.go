@@ -21,12 +21,14 @@ var (
 	ErrDeadMount = errors.New("the mount is dead")
 )
 
-// Mounts are the mounts of a host. Paths contain no links. Probe and Unmount can block for any time.
+// Mounts are the mounts of a host. Paths contain no links. Probe, Flush and Unmount can block for any time.
 type Mounts interface {
 	// Share makes the mounts that a container creates below dir appear on the host.
 	Share(dir string) error
 	// Probe asks the file system that is mounted at path. It can return [ErrNoMount] and [ErrDeadMount].
 	Probe(path string) error
+	// Flush writes the cached data of the disk that is mounted at path, if there is one.
+	Flush(path string) error
 	// Unmount unmounts everything at and below path. It fails for a busy mount, which could still write.
 	Unmount(path string) error
 }
@@ -77,6 +79,19 @@ func (HostMounts) Probe(path string) error {
 		}
 	}
 	return nil
+}
+
+// Flush leaves out file servers: a call that waits for a lost one would keep its mount busy.
+func (HostMounts) Flush(path string) error {
+	found, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(path))
+	if err != nil || len(found) == 0 || !strings.HasPrefix(found[0].Source, "/dev/") {
+		return err
+	}
+	d, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(d.Fd())), d.Close())
 }
 
 // Unmount reads the mount table, so that it touches no file system if nothing is mounted.

@@ -22,8 +22,10 @@ import (
 
 // callFor calls a node plugin for a volume, which has a fault while the answer is late.
 func (m *Manager) callFor(ctx context.Context, v *volume, plugin *endpoint, method string, request proto.Message) error {
+	var secrets []string
+	m.locked(func() { secrets = v.secrets })
 	result := make(chan error, 1)
-	go func() { result <- m.call(ctx, plugin.task, method, request, &emptypb.Empty{}) }()
+	go func() { result <- m.call(ctx, plugin.task, method, request, &emptypb.Empty{}, secrets...) }()
 	select {
 	case err := <-result:
 		return err
@@ -61,6 +63,7 @@ func (m *Manager) beginMount(v *volume) (plugin *endpoint, a *dispatchv1.Assigne
 			v.phase, v.needsProbe, v.record = mounting, false, &volumeRecord{
 				Format: recordFormat, Volume: v.id, Attachment: idOf(a.GetId()),
 				Name: a.GetName(), Driver: a.GetDriver(), Handle: a.GetInfo().GetHandle(), Boot: m.cfg.Boot,
+				Exclusive: anyExclusive(m.waitingClaims(v)),
 			}
 		}
 	})
@@ -132,8 +135,7 @@ func (m *Manager) publish(ctx context.Context, v *volume, plugin *endpoint, a *d
 func (m *Manager) admit(ctx context.Context, v *volume) error {
 	var waiting []*claim
 	m.locked(func() { waiting, v.needsProbe = m.waitingClaims(v), false })
-	target := m.targetPath(v.record)
-	switch err := v.probes.do(ctx, func() error { return m.cfg.Mounts.Probe(target) }); {
+	switch err := m.probe(ctx, v, m.targetPath(v.record)); {
 	case errors.Is(err, ErrNoMount), errors.Is(err, ErrDeadMount):
 		m.update(func() { v.phase, v.dead = unmounting, err })
 		return nil
@@ -179,7 +181,7 @@ func (m *Manager) recordUsers(v *volume, claims []*claim) (*volumeRecord, error)
 		return v.record, nil
 	}
 	record := *v.record
-	record.Tasks = m.users(v)
+	record.Tasks, record.Exclusive = m.users(v), record.Exclusive || anyExclusive(claims)
 	for _, c := range claims {
 		record.Tasks = append(record.Tasks, c.spec.Task)
 	}

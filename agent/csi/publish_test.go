@@ -240,3 +240,21 @@ func TestARefusedGrowthIsNotRepeatedAndDelaysNoTask(t *testing.T) {
 		}
 	})
 }
+
+func TestNoFaultHasAPasswordOfTheVolume(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.data.Access = &modelv1.VolumeAccess{MountOptions: []string{"password=one,ro"}}
+		f.data.Info.Context, f.data.Context = map[string]string{"url": "redis://u:two@db"}, map[string]string{"token": `th"ree`}
+		f.assign(f.data)
+		echo := fails(codes.Internal, `-o password=one,ro u:two@db "th\"ree" s3cret`)
+		f.on("NodeStageVolume", echo)
+		f.on("NodeUnpublishVolume", echo)
+		for _, cause := range []func(){func() { f.use(f.data) }, func() { f.data.Secrets = nil; f.detach() }} {
+			cause()
+			if got, want := f.report().GetFault(), `-o password=***,ro u:***@db "***" ***`; !strings.HasSuffix(got, want) {
+				t.Errorf("got the fault %q, want %q", got, want)
+			}
+		}
+	})
+}

@@ -32,6 +32,8 @@ type volumeRecord struct {
 	Driver     string `json:"driver"`
 	Handle     string `json:"handle"`
 	Boot       []byte `json:"boot"`
+	// Exclusive is set if an exclusive task has asked for the mount.
+	Exclusive bool `json:"exclusive,omitempty"`
 	// Tasks may have a container with the mount. It is empty until the volume is published.
 	Tasks []id.ID `json:"tasks,omitempty"`
 }
@@ -66,7 +68,9 @@ func (m *Manager) load() error {
 		path := filepath.Join(m.dir, recordsDir, e.Name())
 		switch filepath.Ext(path) {
 		case volumeSuffix:
-			err = errors.Join(err, m.loadVolume(path))
+			if x, invalid := id.Parse(strings.TrimSuffix(e.Name(), volumeSuffix)); invalid == nil {
+				err = errors.Join(err, m.loadVolume(x, path))
+			}
 		case pluginSuffix:
 			p := &plugin{driver: strings.TrimSuffix(e.Name(), pluginSuffix), fault: faultStarting}
 			if readRecord(path, &p.info) == nil { // otherwise the plugin's next answer replaces it
@@ -77,16 +81,24 @@ func (m *Manager) load() error {
 	return err
 }
 
-func (m *Manager) loadVolume(path string) error {
+// loadVolume fails only for a record of a newer version.
+func (m *Manager) loadVolume(volumeID id.ID, path string) error {
 	var r volumeRecord
-	if err := readRecord(path, &r); err != nil {
+	err := readRecord(path, &r)
+	switch {
+	case errors.Is(err, errdefs.ErrNotImplemented):
 		return err
+	case err == nil && (volumespec.ValidateCSIDriver(r.Driver) != nil || r.Volume != volumeID):
+		err = fmt.Errorf("%s: its driver or volume is invalid", path)
 	}
-	if volumespec.ValidateCSIDriver(r.Driver) != nil || r.file() != filepath.Base(path) {
-		return fmt.Errorf("%s: its driver or volume is invalid: %w", path, errdefs.ErrDataLoss)
+	if err != nil {
+		r = volumeRecord{Volume: volumeID}
+		if dirs, _ := fs.Glob(os.DirFS(m.dir), "*/"+volumeID.String()); len(dirs) > 0 { // the pattern is valid
+			r.Driver = filepath.Dir(dirs[0])
+		}
 	}
-	v := &volume{id: r.Volume, record: &r, phase: published, needsProbe: true}
-	if len(r.Tasks) == 0 { // the former daemon has not finished the mount
+	v := &volume{id: volumeID, record: &r, phase: published, needsProbe: true, damage: err}
+	if len(r.Tasks) == 0 { // the former daemon has not finished the mount, or the record is damaged
 		v.phase = unmounting
 	}
 	m.volumes[v.id] = v
@@ -99,7 +111,7 @@ func readRecord(path string, record any) error {
 		return err
 	}
 	var head struct{ Format int }
-	if json.Unmarshal(data, &head) == nil && head.Format != recordFormat {
+	if json.Unmarshal(data, &head) == nil && head.Format > recordFormat {
 		return fmt.Errorf("%s has format %d, this version reads %d: %w", path, head.Format, recordFormat, errdefs.ErrNotImplemented)
 	}
 	if err := json.Unmarshal(data, record); err != nil {

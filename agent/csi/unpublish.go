@@ -39,20 +39,34 @@ func (m *Manager) unmount(ctx context.Context, v *volume) error {
 			}
 		}
 	})
-	if err := m.endUsers(ctx, v); err != nil {
-		return err
+	steps := []func(context.Context, *volume) error{m.endUsers, m.undoCalls, m.clear}
+	if v.damage != nil {
+		steps = []func(context.Context, *volume) error{m.checkUnpublished, m.clear}
 	}
-	if err := m.undoCalls(ctx, v); err != nil {
-		return err
+	for _, step := range steps {
+		if err := step(ctx, v); err != nil {
+			return err
+		}
 	}
-	if err := m.clear(ctx, v); err != nil {
-		return err
+	// The report comes first, so that a volume can leave a node whose own disk fails or hangs.
+	file := v.record.file()
+	m.update(func() { v.phase, v.record, v.dead, v.damage, v.probes = unmounted, nil, nil, nil, access{} })
+	if err := m.removeRecord(file); err != nil {
+		m.cfg.Log.WarnContext(ctx, "deleting the record of a cluster volume failed, will retry at the next start", slog.Any("err", err))
 	}
-	if err := m.removeRecord(v.record.file()); err != nil {
-		return err
-	}
-	m.update(func() { v.phase, v.record, v.dead, v.probes = unmounted, nil, nil, access{} })
 	return nil
+}
+
+// checkUnpublished returns an error while a volume with a damaged record is mounted, because its containers are unknown.
+func (m *Manager) checkUnpublished(ctx context.Context, v *volume) error {
+	if errors.Is(m.probe(ctx, v, m.targetPath(v.record)), ErrNoMount) {
+		return nil
+	}
+	return fmt.Errorf("the record of its mount is damaged: %w; reboot the host", v.damage)
+}
+
+func (m *Manager) probe(ctx context.Context, v *volume, path string) error {
+	return v.probes.do(ctx, func() error { return m.cfg.Mounts.Probe(path) })
 }
 
 // endUsers returns when no container has the mount. It kills the containers of a volume that is lost.
@@ -109,6 +123,9 @@ func (m *Manager) undoCalls(ctx context.Context, v *volume) (err error) {
 		return err
 	}
 	handle, target, staging := v.record.Handle, m.targetPath(v.record), m.stagingPath(v.record)
+	if m.lossOf(v) == nil { // with a copy in a container, the plugin's unmount writes nothing before it disconnects the disk
+		_ = v.unmounts.do(ctx, func() error { return m.cfg.Mounts.Flush(target) }) // a failed disk must be unmounted too
+	}
 	err = m.callFor(ctx, v, plugin, csiv1.Node_NodeUnpublishVolume_FullMethodName, &csiv1.NodeUnpublishVolumeRequest{VolumeId: handle, TargetPath: target})
 	if err := m.afterUndo(ctx, v, target, err); err != nil || !plugin.stages {
 		return err
@@ -123,10 +140,18 @@ func (m *Manager) afterUndo(ctx context.Context, v *volume, path string, answer 
 	if codeOf(answer) == codes.NotFound {
 		answer = nil
 	}
-	if answer != nil && !errors.Is(v.probes.do(ctx, func() error { return m.cfg.Mounts.Probe(path) }), ErrDeadMount) {
-		return answer
-	}
-	return cmp.Or(answer, v.unmounts.do(ctx, func() error { return m.cfg.Mounts.Unmount(path) }))
+	unmount := answer == nil || errors.Is(m.probe(ctx, v, path), ErrDeadMount)
+	return cmp.Or(answer, v.unmounts.do(ctx, func() (err error) {
+		if unmount {
+			err = m.cfg.Mounts.Unmount(path)
+		}
+		// A container with a bind mount of / has a copy of the mount, which keeps the device busy until the directory is
+		// removed. The kernel refuses that while the host has the mount.
+		if unix.Rmdir(path) == nil && answer != nil {
+			_ = unix.Mkdir(path, 0o750) // for the next call, which reports its absence
+		}
+		return err
+	}))
 }
 
 // clear removes the mounts and directories of a volume. That also removes copies of the mounts in other mount namespaces.

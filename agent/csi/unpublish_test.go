@@ -3,6 +3,7 @@ package csi_test
 import (
 	"context"
 	"errors"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -14,8 +15,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/csi"
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestADetachingVolumeIsUnmountedAfterItsLastContainer(t *testing.T) {
@@ -213,14 +216,98 @@ func TestAnUnmountDeletesNoFiles(t *testing.T) {
 	})
 }
 
-func TestARecordThatCannotBeReadStopsTheDaemon(t *testing.T) {
+func (f *fixture) recordFile() string {
+	return filepath.Join(f.cfg.StateDir, "csi/_records", id.ID(f.data.GetVolume()).String()+".volume")
+}
+
+func TestARecordOfANewerVersionStopsTheDaemon(t *testing.T) {
 	t.Parallel()
 	withFixture(t, func(t *testing.T, f *fixture) {
-		for text, want := range map[string]error{`{"format": 2}`: errdefs.ErrNotImplemented, `{`: errdefs.ErrDataLoss, `{"format": 1, "driver": ".."}`: errdefs.ErrDataLoss} {
-			f.must(os.WriteFile(filepath.Join(f.cfg.StateDir, "csi/_records/x.volume"), []byte(text), 0o600))
-			if _, err := csi.New(f.cfg); !errors.Is(err, want) {
-				t.Errorf("%s: got %v, want %v", text, err, want)
+		f.must(os.WriteFile(f.recordFile(), []byte(`{"format": 2}`), 0o600))
+		if _, err := csi.New(f.cfg); !errors.Is(err, errdefs.ErrNotImplemented) {
+			t.Errorf("got %v, want %v", err, errdefs.ErrNotImplemented)
+		}
+	})
+}
+
+func TestADamagedRecordBlocksOnlyItsVolumeUntilAReboot(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{``, `{}`, `{"format": 1, "driver": ".."}`} {
+		withFixture(t, func(_ *testing.T, f *fixture) {
+			user, other := f.mounted(), attached("other")
+			f.halt()
+			f.must(os.WriteFile(f.recordFile(), []byte(text), 0o600))
+			f.start()
+			f.assign(f.data, other)
+			f.wantRunning(user)
+			f.wantRunning(f.use(other))
+			f.wantWaiting(f.use(f.data), "reboot")
+			f.wantReport(nil, 0, true)
+			f.reboot()
+			f.startPlugin()
+			f.assign(f.data)
+			f.wantRunning(f.use(f.data))
+		})
+	}
+}
+
+func TestARecordThatCannotBeDeletedKeepsNoVolumeOnTheNode(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(_ *testing.T, f *fixture) {
+		f.end(f.mounted())
+		f.must(errors.Join(os.Remove(f.recordFile()), os.MkdirAll(filepath.Join(f.recordFile(), "obstacle"), 0o700)))
+		f.detach()
+		f.wantReport(f.data.GetId(), volumespec.Detaching, false)
+	})
+}
+
+func TestTheMountOfAnExclusiveTaskEndsAfterItsLeaseAndItsContainer(t *testing.T) {
+	t.Parallel()
+	for _, loseLease := range []func(*fixture){
+		func(f *fixture) { f.SetLease(exec.Lease{Stop: exec.Uptime()}) },
+		func(f *fixture) { f.halt(); f.start() },
+	} {
+		withFixture(t, func(_ *testing.T, f *fixture) {
+			spec := mounting(f.data)
+			spec.Exclusive = true
+			f.SetLease(exec.Lease{Stop: math.MaxInt64})
+			f.end(f.launch(spec, &modelv1.ContainerSpec{}))
+			user := f.launch(spec, &modelv1.ContainerSpec{})
+			loseLease(f)
+			pass(time.Second)
+			f.wantCalls("Stage Publish")
+			f.host.Exit(user.id, exec.Exit{})
+			pass(time.Second)
+			f.wantCalls("Unpublish Unstage")
+			f.assign(f.data)
+			f.SetLease(exec.Lease{Stop: math.MaxInt64})
+			f.wantRunning(f.launch(spec, &modelv1.ContainerSpec{}))
+		})
+	}
+}
+
+// A container with a bind mount of / has copies of the mounts. Each lasts until its directory is removed on the host.
+func TestCopiesOfItsMountsKeepAVolumeNeitherBusyNorDirty(t *testing.T) {
+	t.Parallel()
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.end(f.mounted())
+		const copied = 0o700 | os.ModeSticky
+		target := f.VolumeDir(id.ID(f.data.GetVolume()))
+		staging := filepath.Join(target, "../staging")
+		f.must(errors.Join(os.Mkdir(target, copied), os.Chmod(staging, copied)))
+		f.on("NodeUnstageVolume", func(context.Context, any) (any, error) {
+			for _, dir := range []string{target, staging} {
+				if info, err := os.Stat(dir); err == nil && info.Mode()&copied == copied {
+					return nil, errors.Join(f.Unmount(staging), errors.New("the device is in use"))
+				}
 			}
+			_, err := os.Stat(staging)
+			return nil, err
+		})
+		f.detach()
+		f.wantReport(f.data.GetId(), volumespec.Detaching, false)
+		if f.flushed != target {
+			t.Errorf("flushed the mount %q, want %s", f.flushed, target)
 		}
 	})
 }

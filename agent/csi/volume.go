@@ -29,6 +29,8 @@ type volume struct {
 	id        id.ID
 	hasWorker bool
 	assigned  *dispatchv1.AssignedAttachment // nil: none
+	// secrets are hidden in faults. They include former ones, which the plugin can still have.
+	secrets []string
 	// changes counts the new attachments and plugins. Each ends the pauses after failures.
 	changes    int
 	needsProbe bool
@@ -40,10 +42,18 @@ type volume struct {
 	phase    phase
 	record   *volumeRecord // nil while unmounted
 	dead     error         // why the mount does not work
+	damage   error         // why the record could not be read; it then has only the volume and the driver
 	expanded int64
 	failures [stepCount]failure
 
 	probes, unmounts access
+}
+
+func (v *volume) assign(a *dispatchv1.AssignedAttachment) {
+	secrets := append(csicall.Secrets(secretsOf(a), a.GetAccess(), a.GetInfo().GetContext(), a.GetContext()), v.secrets...)
+	slices.Sort(secrets)
+	v.assigned, v.secrets = a, slices.Compact(secrets)
+	v.changes++
 }
 
 func (v *volume) driver() string {
@@ -140,11 +150,14 @@ func (m *Manager) nextStep(v *volume, now time.Time) (next step, retryAt time.Ti
 // work executes the steps of a volume, until ctx ends or the volume is neither assigned nor mounted.
 func (m *Manager) work(ctx context.Context, v *volume) {
 	for ctx.Err() == nil {
+		m.releaseWithoutLease(v)
+		var leaseCheck <-chan time.Time
 		var next step
 		var retryAt time.Time
 		var gone bool
 		changed := m.locked(func() {
 			next, retryAt = m.nextStep(v, time.Now())
+			leaseCheck = m.nextLeaseCheck(v)
 			if gone = v.assigned == nil && v.phase == unmounted; gone {
 				delete(m.volumes, v.id)
 				m.announce()
@@ -154,15 +167,15 @@ func (m *Manager) work(ctx context.Context, v *volume) {
 		case gone:
 			return
 		case next == stepCount:
-			idle(ctx, changed, retryAt)
+			idle(ctx, changed, leaseCheck, retryAt)
 		default:
 			m.attempt(ctx, v, next)
 		}
 	}
 }
 
-// idle waits for a change, or until a time that is not zero.
-func idle(ctx context.Context, changed <-chan struct{}, until time.Time) {
+// idle waits for a change, for a timer, or until a time that is not zero.
+func idle(ctx context.Context, changed <-chan struct{}, timer <-chan time.Time, until time.Time) {
 	var due <-chan time.Time
 	if !until.IsZero() {
 		due = time.After(time.Until(until))
@@ -170,6 +183,7 @@ func idle(ctx context.Context, changed <-chan struct{}, until time.Time) {
 	select {
 	case <-ctx.Done():
 	case <-changed:
+	case <-timer:
 	case <-due:
 	}
 }

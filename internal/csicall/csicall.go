@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -50,13 +51,18 @@ func Capability(a *modelv1.VolumeAccess) *csi.VolumeCapability {
 }
 
 // Fault returns the text for a call that has failed, for example "CreateVolume: ResourceExhausted: the pool is full". secrets
-// are those of the call.
-func Fault(method string, err error, secrets map[string]string) string {
+// is the result of [Secrets].
+func Fault(method string, err error, secrets []string) string {
 	answer, fromDriver := status.FromError(err)
 	if fromDriver {
 		method += ": " + answer.Code().String()
 	}
 	return method + ": " + oneLine(hide(answer.Message(), secrets))
+}
+
+// Secrets returns the texts that no fault about a volume may contain: its secrets, and the passwords in its options and contexts.
+func Secrets(secrets map[string]string, a *modelv1.VolumeAccess, options ...map[string]string) []string {
+	return slices.AppendSeq(volumespec.PasswordsIn(a.GetMountOptions(), options...), maps.Values(secrets))
 }
 
 // SlowFault returns the text for a call that has had no answer for the time Slow.
@@ -65,10 +71,11 @@ func SlowFault(method string) string {
 }
 
 // hide replaces the longest secret first, because it can contain a shorter one.
-func hide(text string, secrets map[string]string) string {
-	for _, secret := range slices.SortedFunc(maps.Values(secrets), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
+func hide(text string, secrets []string) string {
+	for _, secret := range slices.SortedFunc(slices.Values(secrets), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
 		if secret = strings.TrimSpace(secret); secret != "" {
-			text = strings.ReplaceAll(text, secret, "***")
+			quoted := strconv.Quote(secret)
+			text = strings.NewReplacer(quoted[1:len(quoted)-1], "***", secret, "***").Replace(text)
 		}
 	}
 	return volumespec.HidePasswords(text)

@@ -21,7 +21,7 @@ func TestAFaultIsOneShortLineWithoutSecrets(t *testing.T) {
 		"Call: Internal: one two [31mred": status.Error(codes.Internal, "one\n\ttwo\x1b[31m\xffred"),
 		"Call: x" + strings.Repeat("ä", 99) + " … " + strings.Repeat("ä", 99) + "y": errors.New("x" + strings.Repeat("ä", 999) + "y"),
 	} {
-		if got := csicall.Fault("Call", err, secrets); got != want {
+		if got := csicall.Fault("Call", err, csicall.Secrets(secrets, nil)); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -72,10 +72,11 @@ func (a *attempt) runs() bool { return a.stop != nil }
 
 func (a *attempt) isDue(now time.Time) bool { return !a.runs() && !a.refused && !now.Before(a.retryAt) }
 
-// fail begins the next pause.
+// fail begins the next pause. An attach or a detach is always repeated: the operator repairs it in the storage system, which
+// changes no condition.
 func (a *attempt) fail(o outcome, now time.Time) {
 	a.pause = csicall.NextPause(a.pause)
-	a.retryAt, a.refused = now.Add(a.pause), needsChange(o.err)
+	a.retryAt, a.refused = now.Add(a.pause), needsChange(o.err) && !o.key.action.concernsAttachments()
 	code := status.Code(o.err)
 	if errors.Is(o.err, errUnreachable) {
 		a.misses++

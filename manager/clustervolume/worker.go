@@ -175,8 +175,10 @@ func (w *worker) start(ctx context.Context, snap *store.Snapshot, c Call, contro
 		} else if callCtx.Err() != nil {
 			err = errWithdrawn
 		}
+		spec := c.Volume.GetSpec()
+		hidden := csicall.Secrets(secrets, spec.GetAccess(), spec.GetOptions(), c.Volume.GetInfo().GetContext(), c.Attachment.GetContext())
 		select {
-		case w.outcomes <- outcome{key: c.key(), err: err, fault: csicall.Fault(c.Action.String(), err, secrets)}:
+		case w.outcomes <- outcome{key: c.key(), err: err, fault: csicall.Fault(c.Action.String(), err, hidden)}:
 		case <-ctx.Done():
 		}
 	})

@@ -160,6 +160,27 @@ func TestARepeatedFaultIsWrittenOnceWithoutSecrets(t *testing.T) {
 	})
 }
 
+func TestAFaultHasNoPasswordOfTheOptions(t *testing.T) {
+	inRig(t, func(_ *testing.T, r *rig) {
+		r.fail("CreateVolume", status.Error(codes.Internal, "bad map[apiKey:s3cret pool:fast]"))
+		r.lead()
+		r.wantFault("map[apiKey:*** pool:fast]")
+	}, func(v *modelv1.ClusterVolume) { v.Spec.Options = map[string]string{"apiKey": "s3cret", "pool": "fast"} })
+}
+
+func TestARefusedAttachIsRepeated(t *testing.T) {
+	inRig(t, func(_ *testing.T, r *rig) {
+		r.fail("ControllerPublishVolume", status.Error(codes.AlreadyExists, "in use"))
+		r.lead()
+		r.place(r.db, a)
+		r.confirm(a)
+		r.wantFault("in use")
+		r.fail("ControllerPublishVolume", nil)
+		elapse(time.Minute)
+		r.wantState(a, volumespec.Attached)
+	})
+}
+
 func TestAChangeEndsThePauseAndTheRefusalOfACall(t *testing.T) {
 	for name, change := range map[string]func(*rig){
 		"secret":     func(r *rig) { r.setSecret("new") },
