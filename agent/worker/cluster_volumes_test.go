@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/agent/csi"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/exec/exectest"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -116,5 +117,42 @@ func TestTheTaskOfATeamIsNoPlugin(t *testing.T) {
 		if got := f.csiTasks(); len(got) != 1 || !got[plugin].Equal(exec.CSITask{Controller: "disks", Desired: taskstate.Running}) {
 			t.Errorf("got %v, want only the task without a team", got)
 		}
+	})
+}
+
+// stopNotice closes its channel when the volumes must be unmounted.
+type stopNotice struct {
+	noClusterVolumes
+	stopping chan struct{}
+}
+
+func (n stopNotice) StopWithHost() { close(n.stopping) }
+
+func TestAHostStopsItsNodePluginsAfterOtherGlobalTasks(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		plugin, user, stopping := id.New(), id.New(), make(chan struct{})
+		f.host.SetScript(func(s exec.Spec) exectest.Script {
+			return map[id.ID]exectest.Script{user: {StopDelay: 5 * time.Second}}[s.Task]
+		})
+		f.halt()
+		f.volumes = stopNotice{noClusterVolumes{f.runtime()}, stopping}
+		f.start()
+		set, driver := f.complete(5, f.put(plugin, 4, taskstate.Running), f.put(user, 4, taskstate.Running)), f.template()
+		driver.Service, driver.Template.Container.CsiNode = id.New().Bytes(), "disks"
+		set.Templates = append(set.Templates, driver)
+		set.Put[0].Service, set.Put[0].Slot, set.Put[1].Slot = driver.GetService(), 0, 0
+		f.apply(set)
+		stopped := make(chan error, 1)
+		go func() { stopped <- f.StopWithHost(t.Context()) }()
+		f.wantLast("while its user stops", plugin, taskstate.Running)
+		select {
+		case <-stopping:
+		default:
+			t.Error("the volumes are not being unmounted")
+		}
+		if err := <-stopped; err != nil {
+			t.Fatal(err)
+		}
+		f.wantLast("at the end", plugin, taskstate.Orphaned)
 	})
 }

@@ -5,7 +5,6 @@ package clustervolumes
 import (
 	"testing"
 
-	"github.com/skep-project/skep/integration/internal/csidriver"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -48,7 +47,7 @@ func deadMount(s *swarm) {
 
 func noSecondHost(s *swarm) {
 	host := s.loseHolder("unfenced", s.onSeaweed(), func(host string) error { return s.Lab.Isolate(s.Ctx, s.Hosts[host]) })
-	s.wantViolations(csidriver.ForcedDetach(host)) // of the other volume
+	s.allowForcedDetach(host) // of the other volume
 	s.awaitOnlyOn("unfenced", host)
 	s.check(s.Lab.Heal(s.Ctx))
 	s.writes("unfenced", "")

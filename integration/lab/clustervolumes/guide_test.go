@@ -31,7 +31,7 @@ func TestAVolumeFollowsItsWriterThroughADrainAndAFailover(t *testing.T) {
 
 	s.check(s.Lab.Isolate(s.Ctx, s.Hosts[second]))
 	s.writes("data", second)
-	s.wantViolations(csidriver.ForcedDetach(second))
+	s.allowForcedDetach(second)
 	s.check(s.Lab.Heal(s.Ctx))
 	s.awaitOnlyOn("data", first)
 	s.remove("data")

@@ -23,7 +23,7 @@ func TestLostHosts(t *testing.T) {
 func hostReturns(s *swarm) {
 	first := s.startWriter("back", "--failover")
 	driver := s.taskOn("disks", first)
-	s.check(s.Lab.Isolate(s.Ctx, s.Hosts[first]))
+	s.check(s.Hosts[first].Pause()) // in a partition, it would unmount before its return
 	second := s.writes("back", first)
 	s.wantViolations(csidriver.ForcedDetach(first))
 
@@ -31,7 +31,7 @@ func hostReturns(s *swarm) {
 	s.await("the volume is detached from "+second, func() bool { return len(s.stored("back").Attached) == 0 })
 	s.do("ctl service scale -d back=1")
 	end := s.storage.Inject(csidriver.Fail, "NodeUnstageVolume", "back")
-	s.check(s.Lab.Heal(s.Ctx))
+	s.check(s.Hosts[first].Resume())
 	s.Until("m1", "ctl explain back.1", csidriver.FailText)
 	s.wantCalls("ControllerPublishVolume", "back", 2)
 	end()

@@ -80,6 +80,14 @@ func (s *swarm) wantViolations(want ...string) {
 	}
 }
 
+// allowForcedDetach is for an isolated host. It unmounts at the end of its lease, but the managers do not wait for that.
+func (s *swarm) allowForcedDetach(host string) {
+	s.Helper()
+	if got := s.storage.TakeViolations(); len(got) > 0 && !slices.Equal(got, []string{csidriver.ForcedDetach(host)}) {
+		s.Errorf("violations of CSI's order: got %q, want at most a forced detach from %s", got, host)
+	}
+}
+
 // step runs a subtest, which must leave all hosts running. After a failure, it ends the test.
 func (s *swarm) step(name string, run func(*swarm)) {
 	if !s.T.Run(name, func(t *testing.T) {
