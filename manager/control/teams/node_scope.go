@@ -78,7 +78,7 @@ func (s NodeScope) Filter(response proto.Message) {
 	case *dispatchv1.ListPullsResponse:
 		r.Retries = slices.DeleteFunc(r.Retries, func(retry *dispatchv1.Retry) bool { return s.Task(idOf(retry.GetTask())) == nil })
 		for _, retry := range r.GetRetries() {
-			if strings.HasPrefix(retry.GetReason(), "waiting for volume ") { // the text of a driver follows, which can quote servers and options
+			if t := s.Task(idOf(retry.GetTask())); len(t.ClusterVolumes) > 0 && !t.Held() { // the cause can be the text of a driver, with servers and options
 				retry.Reason, _, _ = strings.Cut(retry.GetReason(), ": ")
 			}
 		}
