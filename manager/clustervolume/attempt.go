@@ -63,7 +63,7 @@ func conditionsOf(snap *store.Snapshot, c Call, controllers []*store.Task) strin
 		all = append(all, t.ID)
 	}
 	if c.Action == Create {
-		all = append(all, nodeTopologies(snap, spec.GetDriver()))
+		all = append(all, nodeTopologies(snap, spec.GetDriver()), len(awaitedPlugins(snap, spec.GetDriver())) > 0)
 	}
 	return fmt.Sprintln(all...)
 }

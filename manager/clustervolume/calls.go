@@ -30,6 +30,9 @@ const (
 	maxTopologies = 256
 )
 
+// errNoTopology delays a creation, because a volume may never reach a topology that its request has left out.
+var errNoTopology = errors.New("the driver needs the topology of the nodes, and a node plugin has not answered yet")
+
 // concernsAttachments reports whether an action is only for drivers that attach volumes.
 func (a Action) concernsAttachments() bool {
 	return a == Publish || a == Unpublish || a == UnpublishAll
@@ -132,8 +135,8 @@ func (p *plugin) requirement(snap *store.Snapshot, v *modelv1.ClusterVolume) (*c
 		return nil, status.Error(codes.InvalidArgument, "the driver has no topology, so it cannot fulfil --topology-required")
 	case p.can.topology && len(all) == 0:
 		known := nodeTopologies(snap, p.driver)
-		if len(known) == 0 && !v.GetRemoving() {
-			return nil, errors.New("the driver needs the topology of the nodes, and no node plugin has answered yet")
+		if (len(known) == 0 || len(awaitedPlugins(snap, p.driver)) > 0) && !v.GetRemoving() {
+			return nil, errNoTopology
 		}
 		for _, segments := range known {
 			if len(segments) > 0 {

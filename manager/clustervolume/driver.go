@@ -1,8 +1,11 @@
 package clustervolume
 
 import (
+	"slices"
+
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,6 +43,18 @@ func Controllers(snap *store.Snapshot, driver string) (tasks []*store.Task) {
 		}
 	}
 	return tasks
+}
+
+// awaitedPlugins returns the ready nodes that are meant to run the node plugin of a driver, and have no answer from it.
+func awaitedPlugins(snap *store.Snapshot, driver string) (nodes []id.ID) {
+	for t := range snap.TasksByService(asID(NodeService(snap, driver).GetId())) {
+		n := snap.Node(t.Node)
+		if t.Desired <= taskstate.Running && isReady(n) && volumespec.NodePlugin(n.GetDescription(), driver).GetNodeId() == "" {
+			nodes = append(nodes, t.Node)
+		}
+	}
+	slices.SortFunc(nodes, id.Compare)
+	return slices.Compact(nodes)
 }
 
 // NameInDriver returns the name under which the driver creates a volume. A later volume with the same name in the swarm has

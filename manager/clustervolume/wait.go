@@ -3,6 +3,7 @@ package clustervolume
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -27,6 +28,8 @@ const (
 	NodeFault
 	// NoNodePlugin means that a task on Node needs the volume, and no node plugin has answered there.
 	NoNodePlugin
+	// NoTopology means that the creation needs the answer of the node plugin on Node, or of any if Node is zero.
+	NoTopology
 	// InUse means that a task needs the volume on another node than Node, where Tasks keep it.
 	InUse
 	// Failover means that Node has the volume and is down. The leader detaches the volume when the node's lease has ended.
@@ -74,6 +77,8 @@ func (v *volume) controllerWaits() (waits []Wait) {
 	case len(calls) == 0:
 	case len(Controllers(v.snap, v.GetSpec().GetDriver())) == 0:
 		cause = NoController
+	case v.GetInfo() == nil && strings.Contains(v.GetFault(), errNoTopology.Error()):
+		return []Wait{{Cause: NoTopology, Node: cmp.Or(awaitedPlugins(v.snap, v.GetSpec().GetDriver())...)}}
 	case v.GetFault() != "":
 		cause, fault = DriverFault, v.GetFault()
 	}

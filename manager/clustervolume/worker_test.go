@@ -16,7 +16,9 @@ import (
 	"github.com/skep-project/skep/internal/csicall"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -335,6 +337,29 @@ func TestADriverWithTopologyGetsThatOfTheSpecOrOfTheNodes(t *testing.T) {
 				t.Errorf("requisite and preferred zones = %s, want %s", got, want)
 			}
 		}, func(v *modelv1.ClusterVolume) { v.Spec.RequiredTopology = required })
+	}
+}
+
+func TestACreationWaitsForTheTopologyOfEachReadyNodeWithAPlugin(t *testing.T) {
+	for zone, want := range map[string]int{"a": 2, "c": 3} {
+		inRig(t, func(t *testing.T, r *rig) {
+			r.declare(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS)
+			r.place(r.addService(&modelv1.ServiceSpec{Name: "plugin"}, &modelv1.ContainerSpec{CsiNode: driverName}), c)
+			r.lead()
+			elapse(csicall.Timeout)
+			r.wantCalls("CreateVolume", 0)
+			r.wantWaits(NoTopology)
+			if got := Waits(r.Snapshot(), r.volume())[0].Node; got != c {
+				t.Errorf("the volume waits for node %v, want %v", got, c)
+			}
+			d := &modelv1.NodeDescription{CsiNodes: []*modelv1.CSINode{{Driver: driverName, NodeId: "c", Topology: map[string]string{"zone": zone}}}}
+			r.write(func(tx *store.Tx) error { return tx.NodeSeen(&logv1.NodeObservation{Node: c[:], Description: d}) })
+			settle()
+			r.wantWaits()
+			if got := r.created.GetAccessibilityRequirements().GetRequisite(); len(got) != want {
+				t.Errorf("requisite = %v, want %d zones", got, want)
+			}
+		})
 	}
 }
 

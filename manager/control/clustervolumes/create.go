@@ -90,17 +90,20 @@ func checkName(snap *store.Snapshot, spec *modelv1.ClusterVolumeSpec) error {
 	return nil
 }
 
-// checkDriver refuses a driver that no service runs.
+// checkDriver refuses a driver that lacks the service for one of its roles.
 func checkDriver(snap *store.Snapshot, spec *modelv1.ClusterVolumeSpec) error {
 	driver, controllers := spec.GetDriver(), controllerRole.services(snap)
-	if controllers[driver] != nil {
-		return nil
+	if controllers[driver] == nil {
+		hint := "start it first: " + controllerRole.createCommand(driver)
+		if len(controllers) > 0 {
+			hint = "use " + strings.Join(slices.Sorted(maps.Keys(controllers)), " or ") + ", or " + hint
+		}
+		return refuse(hint, "no service runs the controller of driver %s", driver)
 	}
-	hint := "start it first: " + controllerRole.createCommand(driver)
-	if len(controllers) > 0 {
-		hint = "use " + strings.Join(slices.Sorted(maps.Keys(controllers)), " or ") + ", or " + hint
+	if nodeRole.services(snap)[driver] == nil {
+		return refuse("correct the --csi-node of its service, or start it: "+nodeRole.createCommand(driver), "no service runs the node plugin of driver %s", driver)
 	}
-	return refuse(hint, "no service runs the controller of driver %s", driver)
+	return nil
 }
 
 // checkHandle refuses a second record for the same data: each would have its own attachment, and could delete the data.

@@ -120,7 +120,7 @@ func TestExplainNamesWhatKeepsATaskFromItsVolume(t *testing.T) {
 		{"db", "db.1: volume data cannot be created: no pool", logs + "disks-api", func(w *world) { w.failing = clustervolume.Create }},
 		{"db", "db.1: volume data cannot be attached to dev02: no pool", logs + "disks-api", func(w *world) { w.failing = clustervolume.Publish }},
 		{"db", "db.1: volume data has a fault on dev02: device is busy", logs + "disks", func(w *world) { w.edit = busyMounts }},
-		{"db", "no controller of driver csi.test runs", "ctl service create --csi-controller csi.test IMAGE", func(w *world) { get(w, w.RemoveService, ref("disks-api")) }},
+		{"db", "no controller of driver csi.test runs", "ctl service create --name NAME --csi-controller csi.test IMAGE", func(w *world) { get(w, w.RemoveService, ref("disks-api")) }},
 		{"db", "dev02 has no working node plugin", "ctl explain disks", brokenPlugins},
 		{"disks.dev02", "dev02: its node plugin of driver csi.test does not work: no socket", logs + "TASK", brokenPlugins},
 		{"dev02", "dev02: its node plugin of driver csi.test does not work: no socket", logs + "TASK", brokenPlugins},

@@ -37,7 +37,7 @@ func DriverOf(t *modelv1.TaskTemplate) string {
 }
 
 func (r role) createCommand(driver string) string {
-	return fmt.Sprintf("ctl service create %s %s IMAGE", r.flags, driver)
+	return fmt.Sprintf("ctl service create --name NAME %s %s IMAGE [ARG...]", r.flags, driver)
 }
 
 // services returns the service with this role for each driver, also one that an update is taking it from.

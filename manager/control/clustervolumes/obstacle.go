@@ -82,13 +82,18 @@ func (wd wording) describe(w clustervolume.Wait) (text, next string) {
 	case clustervolume.NoController:
 		return fmt.Sprintf("cannot be %s, because no controller of driver %s runs", outcome(w.Action, node), wd.driver), wd.command(controllerRole, "ctl explain ")
 	case clustervolume.DriverFault:
-		return fmt.Sprintf("cannot be %s: %s", outcome(w.Action, node), w.Fault), wd.command(controllerRole, logsCommand)
+		return fmt.Sprintf("cannot be %s: %s", outcome(w.Action, node), w.Fault), wd.afterFault(w)
 	case clustervolume.DriverCall:
 		return fmt.Sprintf("is being %s by driver %s", outcome(w.Action, node), wd.driver), wd.command(controllerRole, logsCommand)
 	case clustervolume.NodeFault:
 		return fmt.Sprintf("has a fault on %s: %s", node, w.Fault), wd.command(nodeRole, logsCommand)
 	case clustervolume.NoNodePlugin:
 		return fmt.Sprintf("cannot be attached to %s, where no node plugin of driver %s has answered", node, wd.driver), wd.command(nodeRole, "ctl explain ")
+	case clustervolume.NoTopology:
+		if w.Node.IsZero() {
+			node = "a node"
+		}
+		return fmt.Sprintf("cannot be created until the node plugin of driver %s has reported the topology of %s", wd.driver, node), wd.command(nodeRole, "ctl explain ")
 	case clustervolume.InUse:
 		return fmt.Sprintf("is needed on another node, and in use on %s by %s", node, wd.tasks(w.Tasks)), freeingStep(wd.snap, wd.name, w.Tasks)
 	case clustervolume.StoppingTask:
@@ -99,6 +104,14 @@ func (wd wording) describe(w clustervolume.Wait) (text, next string) {
 		return "has grown, and its file system grows when a task has mounted it", inspectCommand(wd.name)
 	}
 	return "is not ready", inspectCommand(wd.name)
+}
+
+// afterFault returns the next step after a failed call of the controller.
+func (wd wording) afterFault(w clustervolume.Wait) string {
+	if w.Action == clustervolume.Adopt && strings.Contains(w.Fault, "NotFound") {
+		return "if the handle is wrong and no service mounts the volume, ctl volume rm --keep-data " + wd.name
+	}
+	return wd.command(controllerRole, logsCommand)
 }
 
 // withoutDriver returns the way out of a call that never succeeds, or "".
@@ -112,7 +125,7 @@ func (wd wording) withoutDriver(w clustervolume.Wait) string {
 	case clustervolume.Expand:
 		return fmt.Sprintf("to take the growth back: ctl volume update --required-bytes %d %s", wd.volume.GetInfo().GetFulfilledBytes(), wd.name)
 	case clustervolume.Create, clustervolume.Adopt, clustervolume.Delete:
-		return "to remove it without the driver: ctl volume rm --keep-data " + wd.name
+		return "to remove it without the driver, when no service mounts it: ctl volume rm --keep-data " + wd.name
 	}
 	return ""
 }
@@ -179,7 +192,18 @@ func detachStep(snap *store.Snapshot, volume string, nodes ...id.ID) string {
 	if len(nodes) > 1 {
 		verb = "are"
 	}
-	return fmt.Sprintf("when %s %s switched off, ctl volume detach %s", listNodes(snap, nodes, display.NodeRefOf), verb, volume)
+	return fmt.Sprintf("when %s %s switched off, ctl volume detach %s", listNodes(snap, nodes, lostNodeRef), verb, volume)
+}
+
+// lostNodeRef adds the id if a node that is not lost has the same name, as after a restore on the same host.
+func lostNodeRef(snap *store.Snapshot, node id.ID) string {
+	name, ref := display.NodeNameOf(snap, node), display.NodeRefOf(snap, node)
+	for n := range snap.Nodes() {
+		if idOf(n.GetId()) != node && !clustervolume.IsLost(n) && display.NodeName(n) == name {
+			return ref + " (the former node " + node.Short() + ")"
+		}
+	}
+	return ref
 }
 
 func listNodes(snap *store.Snapshot, nodes []id.ID, name func(*store.Snapshot, id.ID) string) string {

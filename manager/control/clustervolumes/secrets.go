@@ -14,8 +14,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxSecretBytes is CSI's limit for the secrets of a call. A larger secret is refused.
-const maxSecretBytes = 4 << 10
+const (
+	// maxSecretBytes is CSI's limit for the secrets of a call. A larger secret is refused.
+	maxSecretBytes = 4 << 10
+	// maxTotalSecretBytes limits all secrets of a volume, so that the attachments of a node fit into one message. More is refused.
+	maxTotalSecretBytes = 8 << 10
+)
 
 // resolveSecrets completes and sorts the secrets of spec. The transaction then depends on them.
 func (s *Server) resolveSecrets(tx *store.Tx, spec *modelv1.ClusterVolumeSpec) error {
@@ -35,6 +39,22 @@ func (s *Server) resolveSecrets(tx *store.Tx, spec *modelv1.ClusterVolumeSpec) e
 		tx.Expect(store.KindSecret, f.GetId(), f.GetMeta().GetVersion())
 	}
 	slices.SortFunc(spec.GetSecrets(), func(a, b *modelv1.VolumeSecret) int { return cmp.Compare(a.GetKey(), b.GetKey()) })
+	return checkSecretsTotal(tx.Snapshot, spec, nil, nil)
+}
+
+// checkSecretsTotal counts the larger version of each secret. data is the next version of the one with the id rotated.
+func checkSecretsTotal(snap *store.Snapshot, spec *modelv1.ClusterVolumeSpec, rotated, data []byte) error {
+	total := 0
+	for _, s := range spec.GetSecrets() {
+		f, next := snap.File(idOf(s.GetSecret())), data
+		if !bytes.Equal(s.GetSecret(), rotated) {
+			next = snap.File(idOf(f.GetRotation().GetNext())).GetData()
+		}
+		total += max(len(f.GetData()), len(next))
+	}
+	if total > maxTotalSecretBytes {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "the secrets of volume %s would take %d bytes: at most %d", spec.GetName(), total, maxTotalSecretBytes)
+	}
 	return nil
 }
 
@@ -76,7 +96,11 @@ func CheckRotation(snap *store.Snapshot, f *modelv1.File, data []byte) error {
 	if UserOfSecret(snap, f.GetId()) == nil {
 		return nil
 	}
-	return checkSecretData(f.GetSpec().GetName(), data)
+	err := checkSecretData(f.GetSpec().GetName(), data)
+	for v := range snap.ClusterVolumes() {
+		err = cmp.Or(err, checkSecretsTotal(snap, v.GetSpec(), f.GetId(), data))
+	}
+	return err
 }
 
 // CheckSecretRemoval returns an error if a cluster volume has the secret.

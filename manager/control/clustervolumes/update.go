@@ -30,6 +30,9 @@ func (s *Server) UpdateClusterVolume(ctx context.Context, msg *controlv1.UpdateC
 	if msg.GetFailover() {
 		resp.Warnings = failoverWarnings(view.GetVolume().GetSpec())
 	}
+	if v := view.GetVolume(); msg.RequiredBytes != nil && msg.GetRequiredBytes() < v.GetInfo().GetCapacityBytes() {
+		resp.Warnings = append(resp.Warnings, fmt.Sprintf("volume %s already has %d bytes, and keeps that size", v.GetSpec().GetName(), v.GetInfo().GetCapacityBytes()))
+	}
 	return resp, nil
 }
 
@@ -49,7 +52,7 @@ func (s *Server) update(tx *store.Tx, v *modelv1.ClusterVolume, msg *controlv1.U
 	if proto.Equal(spec, v.GetSpec()) {
 		return nil
 	}
-	v.Spec = spec
+	v.Spec, v.Fault = spec, "" // the leader records a fault again if it remains
 	return errors.Join(serialize(tx, spec.GetName()), tx.PutClusterVolume(v))
 }
 
@@ -114,7 +117,7 @@ func remove(tx *store.Tx, v *modelv1.ClusterVolume, keepData bool) error {
 	case v.GetRemoving():
 		return nil
 	}
-	v.Removing = true
+	v.Removing, v.Fault = true, ""
 	return errors.Join(serialize(tx, name), tx.PutClusterVolume(v))
 }
 

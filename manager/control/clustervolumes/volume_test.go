@@ -2,11 +2,13 @@ package clustervolumes_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -17,6 +19,8 @@ import (
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestLevelFourRefusesVolumesMountsAndDrivers(t *testing.T) {
@@ -46,6 +50,8 @@ func TestCreateRefusesAnUnknownDriverAndTakenNamesAndHandles(t *testing.T) {
 		w.must(w.service("web", two, mount("VOLUME", "local-{{.Task.Slot}}", "")))
 		w.must(w.volume("adopted", `handle: "old"`))
 		w.refused(w.volume("new", `driver: "csi.tset"`), "no service runs the controller of driver csi.tset", "use csi.test, or start")
+		w.must(w.service("half", container(`csi_controller: "csi.half"`)))
+		w.refused(w.volume("new", `driver: "csi.half"`), "no service runs the node plugin", "--csi-node csi.half")
 		w.WantRefusal(w.volume("a/b", ""), errdefs.IsInvalidArgument, "name", "")
 		w.WantRefusal(w.volume("pinned", ""), errdefs.IsAlreadyExists, "pinned to node dev02", "another name")
 		w.WantRefusal(w.volume("local-2", ""), errdefs.IsAlreadyExists, "service web mounts", "another name")
@@ -70,7 +76,7 @@ func TestASwarmHasLimitsForVolumesAndDrivers(t *testing.T) {
 
 func TestFailoverWarnsUnlessTheDriverCutsOffTheOldHost(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.must(w.service("ebs", container(`csi_controller: "ebs.csi.aws.com"`)))
+		w.must(w.service("ebs", global, container(`csi_node: "ebs.csi.aws.com" csi_controller: "ebs.csi.aws.com"`)))
 		for driver, want := range map[string]int{"csi.test": 1, "ebs.csi.aws.com": 0} {
 			created := get(w, w.CreateClusterVolume, fmt.Sprintf("spec {name: %q driver: %[1]q failover: true}", driver)).GetWarnings()
 			if updated := get(w, w.UpdateClusterVolume, ref(driver), "failover: true").GetWarnings(); len(created) != want || len(updated) != want {
@@ -222,6 +228,98 @@ func TestTheLifeOfAVolumeMakesEvents(t *testing.T) {
 		}
 		if want := []string{"create", "attach dev02", "update", "driver-failed no pool", "host-off dev02", "detach dev02", "remove", "destroy"}; !slices.Equal(got, want) {
 			w.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestTheSecretsOfAVolumeHaveATotalLimit(t *testing.T) {
+	inWorld(t, func(w *world) {
+		large := fmt.Sprintf("data: %q", strings.Repeat("x", 4096))
+		get(w, w.CreateSecret, `spec {name: "large"}`, large)
+		get(w, w.CreateSecret, `spec {name: "small"} data: "x"`)
+		w.must(w.volume("data", `secrets: [{key: "a" name: "large"}, {key: "b" name: "small"}, {key: "c" name: "small"}]`))
+		w.WantRefusal(try(w, w.UpdateClusterVolume, ref("data"), `secrets {key: "b" name: "large"}`), errdefs.IsInvalidArgument, "8193 bytes: at most 8192", "")
+		w.WantRefusal(try(w, w.RotateSecret, ref("small"), large), errdefs.IsInvalidArgument, "at most 8192", "")
+	})
+}
+
+func (w *world) editVolume(name string, change func(*modelv1.ClusterVolume)) {
+	v := proto.CloneOf(w.Snapshot().ClusterVolumeByName(name))
+	change(v)
+	w.write(func(tx *store.Tx) error { return tx.PutClusterVolume(v) })
+}
+
+func TestAWrongHandleHintsAtRemovalUntilTheVolumeChanges(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.must(w.volume("data", `handle: "typo"`))
+		for _, change := range []func(){
+			func() { get(w, w.UpdateClusterVolume, ref("data"), "required_bytes: 5") },
+			func() { get(w, w.RemoveClusterVolume, ref("data")) },
+		} {
+			w.editVolume("data", func(v *modelv1.ClusterVolume) { v.Fault = "ValidateVolumeCapabilities: NotFound: no disk" })
+			w.wantExplained("data", "next: if the handle is wrong")
+			if change(); w.view("data").GetObstacle() != "" {
+				w.Errorf("got %v, want no obstacle", w.view("data"))
+			}
+		}
+	})
+}
+
+func TestASizeBelowTheCapacityGetsAWarning(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.database()
+		w.editVolume("data", func(v *modelv1.ClusterVolume) { v.Info.CapacityBytes = 500 })
+		for size, want := range map[string]int{"499": 1, "500": 0} {
+			if got := get(w, w.UpdateClusterVolume, ref("data"), "required_bytes: "+size).GetWarnings(); len(got) != want {
+				w.Errorf("%s bytes: got %q, want %d warnings", size, got, want)
+			}
+		}
+	})
+}
+
+func TestTheHintForATopologyNamesANodeThatReachesTheVolume(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.edit = func(d *modelv1.NodeDescription) { d.CsiNodes[0].Topology = map[string]string{"host": d.GetHostname()} }
+		w.must(w.volume("data", `handle: "old" required_topology {segments {key: "host" value: "dev03"}}`))
+		w.lose(2)
+		w.lose(3)
+		w.must(w.service("db", writes("data")))
+		w.run()
+		w.wantExplained("db.1", "next: ctl explain dev03")
+	})
+}
+
+func TestALostNodeWithTheNameOfALiveOneIsShownWithItsID(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.database()
+		w.lose(2)
+		w.edit = func(d *modelv1.NodeDescription) { d.Hostname = strings.Replace(d.GetHostname(), "dev03", "dev02", 1) }
+		w.report()
+		if got := w.view("data").GetNext(); !strings.Contains(got, "dev02 (the former node "+swarmtest.Num(2).Short()) {
+			w.Errorf("got %q, want the id of the lost node", got)
+		}
+	})
+}
+
+func TestAGoneNodeIsRemovedOnlyAfterItsAttachment(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.database()
+		n := proto.CloneOf(w.Snapshot().Node(swarmtest.Num(2)))
+		n.GoneAfter = int64(time.Minute)
+		w.write(func(tx *store.Tx) error { return tx.PutNode(n) })
+		w.lose(2)
+		stays := func() bool {
+			ctx, stop := context.WithTimeout(w.Ctx(), 10*time.Minute)
+			defer stop()
+			_ = control.RemoveGoneNodes(ctx, w.DB, slog.New(slog.DiscardHandler)) // it runs until the timeout
+			return w.Snapshot().Node(swarmtest.Num(2)) != nil
+		}
+		if !stays() {
+			w.Fatal("the node was removed with its attachment")
+		}
+		get(w, w.DetachClusterVolume, ref("data"), `hosts_off: "dev02"`)
+		if w.run(); stays() {
+			w.Error("the node stays after the detach")
 		}
 	})
 }

@@ -186,12 +186,30 @@ func (e *explainer) nodeStorage(n *modelv1.Node) {
 	}
 }
 
+// withTopologyFirst returns the refusals with the cause OtherTopology for each node that does not reach the volumes, because no
+// other correction helps there. Once a topology excludes a node, that includes the nodes whose topology is unknown.
+func (e *explainer) withTopologyFirst(refusals []reconcile.Refusal, volumes []*modelv1.ClusterVolume) []reconcile.Refusal {
+	confined := slices.ContainsFunc(refusals, func(r reconcile.Refusal) bool { return r.Cause == schedule.OtherTopology })
+	refusals = slices.Clone(refusals)
+	for i, r := range refusals {
+		for _, v := range volumes {
+			p := volumespec.NodePlugin(e.snap.Node(r.Node).GetDescription(), v.GetSpec().GetDriver())
+			if (confined || p.GetNodeId() != "") && !volumespec.InTopology(p, v.GetInfo().GetTopology()) {
+				refusals[i].Cause, refusals[i].MissingLabels = schedule.OtherTopology, nil
+			}
+		}
+	}
+	return refusals
+}
+
 // storageRemedy completes the reason of a task if its cluster volumes exclude the nodes that would otherwise fit.
 func (e *explainer) storageRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
 	volumes := e.clusterVolumes(t.Service, t.Revision, t.Slot)
 	if len(refusals) == 0 || len(volumes) == 0 {
 		return
 	}
+	refusals = e.withTopologyFirst(refusals, volumes)
+	r.command = e.remedy(shortServiceName(e.snap, t), refusals)
 	switch first := byRemedy(refusals)[0]; first.Cause {
 	case schedule.VolumeUnavailable, schedule.OtherTopology:
 		r.command = "ctl volume inspect --pretty " + volumes[0].GetSpec().GetName()
