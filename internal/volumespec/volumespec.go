@@ -89,7 +89,8 @@ var requiredWith = map[string][]string{"type": {"device"}, "device": {"type"}, "
 // ValidateDriver returns an error for a driver or an option that volumes do not have.
 func ValidateDriver(driver string, options map[string]string) error {
 	if driver != "" && driver != LocalDriver {
-		return fmt.Errorf("volume driver %.60q is not supported: want %s, whose options type, device and o also mount network storage", driver, LocalDriver)
+		return fmt.Errorf("volume driver %.60q is not supported: want %s, whose options type, device and o also mount network storage; "+
+			"a volume of a CSI driver needs a mount with type=cluster", driver, LocalDriver)
 	}
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(options)) {

@@ -111,7 +111,7 @@ func (t *translator) checkVolumes() {
 			continue
 		}
 		if v.Driver != "" && v.Driver != volumespec.LocalDriver {
-			t.unsupported(at.With("driver"), "%q: want local, which keeps the data on one node; or %s", v.Driver, clusterVolumeHint)
+			t.unsupported(at.With("driver"), "%q: want local, which keeps the data on one node and is the result of --ignore; or %s", v.Driver, clusterVolumeHint)
 			if len(v.DriverOpts) > 0 && t.ignores(at.With("driver")) {
 				t.warn(at.With("driver_opts"), "no effect: they are options of the driver %s", v.Driver)
 			}
