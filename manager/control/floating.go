@@ -118,6 +118,9 @@ func useOfAddress(snap *store.Snapshot, ip netip.Addr) string {
 
 // probeAddresses returns an error unless the addresses that the swarm would begin to announce are free.
 func (s *Server) probeAddresses(ctx context.Context, snap *store.Snapshot, msg *controlv1.UpdateClusterRequest) error {
+	if slices.ContainsFunc(msg.GetAddAddresses(), floatingspec.IsAnnounced) {
+		snap = s.awaitSubnets(ctx)
+	}
 	list, err := editedAddresses(snap, msg)
 	if err != nil {
 		return err
@@ -131,6 +134,25 @@ func (s *Server) probeAddresses(ctx context.Context, snap *store.Snapshot, msg *
 	}
 	probes.Wait()
 	return cmp.Or(errs...)
+}
+
+// subnetsTimeout limits awaitSubnets. After it, the address is refused.
+const subnetsTimeout = 10 * time.Second
+
+// awaitSubnets returns the state when a node has reported its subnets. The first one does that shortly after "ctl swarm init".
+func (s *Server) awaitSubnets(ctx context.Context) *store.Snapshot {
+	ctx, stop := context.WithTimeout(ctx, subnetsTimeout)
+	defer stop()
+	hasSubnets := func(n *modelv1.Node) bool { return len(n.GetDescription().GetSubnets()) > 0 }
+	for {
+		snap := s.snapshot()
+		if snap.FeatureLevel() < featurelevel.Fifth || slices.ContainsFunc(slices.Collect(snap.Nodes()), hasSubnets) {
+			return snap
+		}
+		if s.cfg.DB.Store().WaitIndex(ctx, snap.Index()+1) != nil {
+			return snap
+		}
+	}
 }
 
 // swarmAnswersFor reports whether a probe could find the swarm's own holder, also that of an address that was just removed.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -121,6 +122,20 @@ func TestAnAddressThatCannotWorkIsRefused(t *testing.T) {
 	w.must(w.add(address + ",announce=false"))
 	w.WantRefusal(w.add(address), errdefs.IsFailedPrecondition, "the probe on dev01 failed", "ctl explain dev01")
 	w.WantRefusal(world{controltest.NewWorld(t, 1)}.add(address), errdefs.IsFailedPrecondition, "needs feature level 5", "")
+}
+
+func TestANewSwarmWaitsForTheSubnetsOfItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := world{controltest.NewWorld(t, 1)}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
+		w.answerProbes(map[byte]string{1: ""})
+		w.WantRefusal(w.add(address), errdefs.IsFailedPrecondition, "no node can announce it", "subnet")
+		added := make(chan error)
+		go func() { added <- w.add(address) }()
+		synctest.Wait()
+		w.report(1)
+		w.must(<-added)
+	})
 }
 
 func TestTheSwarmsOwnAddressIsNotProbed(t *testing.T) {
