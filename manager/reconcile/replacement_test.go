@@ -85,6 +85,23 @@ func TestAnUpdateKeepsTheSpreadAfterAnOutageOfTheRegistry(t *testing.T) {
 	})
 }
 
+func TestAStartFirstUpdateKeepsTheSpread(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(3, nil)
+		tc.create(2, 1, nil) // makes one node the last choice among equals
+		f.settleFor(time.Minute)
+		for number := uint64(2); number < 5; number++ {
+			tc.edit(1, &modelv1.TaskTemplate{Force: number}, func(s *modelv1.Service) {
+				s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
+			})
+			f.settleFor(time.Minute)
+			for n := range 3 {
+				tc.wantTasks(1, "on a node", tc.tasks(1, onNode(n, runsRevision(number))))
+			}
+		}
+	})
+}
+
 func TestAContinuedUpdateKeepsTheSpreadAfterTheImageIsPushed(t *testing.T) {
 	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createLike(4, nil)

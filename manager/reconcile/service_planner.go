@@ -240,6 +240,16 @@ func (sp *servicePlanner) predecessorOf(g *schedule.Group, r placementRequest) *
 	return sp.predecessor(sp.id, slotKey{slot: r.slot}, r.held)
 }
 
+// overlapped returns the task that runs until the task of r does, or nil. It keeps its room, but must not count for spreading.
+func (sp *servicePlanner) overlapped(r placementRequest) *schedule.Predecessor {
+	for _, t := range sp.inSlot(slotKey{slot: r.slot}) {
+		if t.Run == 0 && sp.staysRunning(t) {
+			return &schedule.Predecessor{Node: t.Node, Wanted: true}
+		}
+	}
+	return nil
+}
+
 // maxSearches limits the tasks of a revision for which one round searches all nodes one by one.
 const maxSearches = 50
 
@@ -250,7 +260,7 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 	olds := make([]*schedule.Predecessor, len(requests))
 	for i, r := range requests {
 		olds[i] = sp.predecessorOf(g, r)
-		sp.vacate(g, olds[i])
+		sp.vacate(g, cmp.Or(olds[i], sp.overlapped(r)))
 	}
 	if !g.NeedsRoom() || cmp.Or(olds...) == nil {
 		return sp.placeTogether(g, number, requests, o)
