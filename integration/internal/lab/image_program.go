@@ -2,8 +2,6 @@ package lab
 
 import (
 	"context"
-	"debug/elf"
-	"os"
 	"path/filepath"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -13,7 +11,8 @@ import (
 // trusts the root certificates in roots, which is PEM.
 func (l *Lab) PushProgram(ctx context.Context, path, roots, ref string) error {
 	name := filepath.Base(path)
-	files, err := programFiles(ctx, path, "usr/bin/"+name)
+	// ldd lists no loader for a program without libraries, such as Traefik. That of another program serves it too.
+	files, err := machinePrograms(ctx, map[string]string{path: "usr/bin/" + name, "/bin/true": "usr/bin/true"})
 	if err != nil {
 		return err
 	}
@@ -26,19 +25,4 @@ func (l *Lab) PushProgram(ctx context.Context, path, roots, ref string) error {
 		return err
 	}
 	return l.registry.push(ctx, image, ref)
-}
-
-// programFiles returns a program under a name, with its libraries unless it is static.
-func programFiles(ctx context.Context, path, name string) ([]entry, error) {
-	program, err := elf.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	dynamic := program.Section(".interp") != nil
-	_ = program.Close() // it was only read
-	if dynamic {
-		return machinePrograms(ctx, map[string]string{path: name})
-	}
-	data, err := os.ReadFile(path)
-	return []entry{file(name, 0o755, string(data))}, err
 }
