@@ -158,7 +158,7 @@ func (s *databaseSwarm) measure(ctx context.Context, env *environment, f databas
 	if err != nil {
 		return err
 	}
-	progress("    writes after %.1f s, %d of %d transactions lost", took.Seconds(), lost, confirmed)
+	progress("    writes after %.1f s, %d of %d transactions lost, image pulled: %t", took.Seconds(), lost, confirmed, !s.holdsVolume(s.client))
 	env.record(f.name+writesAgain, "s", plain, took.Seconds())
 	env.record(f.name+confirmedCommits, "", plain, float64(confirmed))
 	env.record(f.name+lostCommits, "", plain, float64(lost))
