@@ -117,7 +117,8 @@ func upgradeFile(s *fixture.Stage) {
 	keepsContainers(s, secondFile+" install")
 	s.Must("d1", "cmp "+secondFile+" /usr/local/bin/ctl && ls /var/lib/skep/runtime", first, secondRuntime)
 	s.Until("d1", containerdProgram, "/var/lib/skep/runtime/"+secondRuntime+"/containerd\n")
-	s.Must("d1", "ctl exec idle.1 echo runc works && ctl service scale idle=1", "runc works", "converged")
+	s.Until("d1", "ctl exec idle.1 echo runc works", "runc works") // the process of containerd exists before it listens
+	s.Must("d1", "ctl service scale idle=1", "converged")
 
 	// The shims are the last processes of the first runtime.
 	s.Must("d1", "ctl service scale idle=0")
