@@ -35,6 +35,8 @@ func oldDescription() *modelv1.NodeDescription {
 		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed", Addresses: []string{"10.0.0.97"},
 		Subnets: []string{"10.0.0.0/24"}, FloatingAddresses: []string{"10.0.0.96"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
+		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
+		ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: slices.Repeat([]byte{8}, 16), Mounted: true}},
 	}
 }
 
