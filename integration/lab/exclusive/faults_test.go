@@ -146,7 +146,7 @@ func processesFail(s *swarm) {
 	})
 	next := s.writing(former[2], former[3])
 	for _, c := range next[2:] {
-		if late := c.began - caused; late > s.stop+s.grace { // a lease ends only after its grace period
+		if late := c.began - caused; late > s.stop {
 			s.Errorf("%v started %v after the end of the former one, want no wait for its lease", c, late)
 		}
 	}
