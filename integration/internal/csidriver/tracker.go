@@ -58,7 +58,7 @@ func (t *mountTracker) NodeStageVolume(ctx context.Context, r *csi.NodeStageVolu
 	return &csi.NodeStageVolumeResponse{}, err
 }
 
-// stage returns the mount of a host, which it adds if there is none.
+// stage returns the mount of a host, and adds a missing one.
 func (v *volume) stage(host, path string) (m *mount, err error) {
 	if m = v.staged[host]; m != nil {
 		return m, nil
