@@ -48,6 +48,8 @@ type member struct {
 	dials   atomic.Int64 // counts its connections
 	beats   heartbeatTimes
 	worker  *light // nil for a real agent
+	// sessions counts the sessions of all its light agents. The leader ignores a session whose counter is not the highest.
+	sessions atomic.Uint64
 }
 
 // A fleet is a set of agents in this process.
@@ -202,7 +204,7 @@ func (f *fleet) waitAcknowledged(ctx context.Context, after time.Time) error {
 
 // light returns an agent that uses the complete session protocol and does no work.
 func (m *member) light() (func(context.Context) error, error) {
-	w := &light{managers: m.managers, known: map[id.ID]modelv1.TaskState{}}
+	w := &light{sessions: &m.sessions, managers: m.managers, known: map[id.ID]modelv1.TaskState{}}
 	c, err := session.New(session.Config{Worker: w, Dial: m.connect, Hello: m.hello(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -20,12 +21,12 @@ import (
 // A light is the worker of a light agent. It reports every assigned task as running at
 // once, and every stopped task as stopped.
 type light struct {
-	report func(task id.ID, status *modelv1.TaskStatus)
+	report   func(task id.ID, status *modelv1.TaskStatus)
+	sessions *atomic.Uint64 // the counter of the member
 
 	mu       sync.Mutex // guards the fields below
 	history  id.ID
 	index    uint64
-	session  uint64
 	managers *cav1.ManagerList
 	known    map[id.ID]modelv1.TaskState // as last reported
 	// onNetworks receives the network states, if the agent has a router.
@@ -104,12 +105,7 @@ func (l *light) connect(router *network.Manager) {
 }
 
 // NextSession returns a new session counter.
-func (l *light) NextSession() (uint64, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.session++
-	return l.session, nil
-}
+func (l *light) NextSession() (uint64, error) { return l.sessions.Add(1), nil }
 
 // Managers returns the newest list.
 func (l *light) Managers() *cav1.ManagerList {
