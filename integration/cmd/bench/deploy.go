@@ -105,6 +105,7 @@ func (env *environment) point(ctx context.Context, n int, idle heap) error {
 		env.record("all running", "s", cpu, took.Seconds())
 		env.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
 		env.record("live heap a task", "B", plain, (float64(h.LiveBytes)-float64(idle.LiveBytes))/float64(n))
+		return nil // no measurement follows that would need an empty swarm
 	}
 	for name := range services {
 		if _, err := env.swarm.control().RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name}); err != nil {
