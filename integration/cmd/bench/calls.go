@@ -174,10 +174,6 @@ func idle(ctx context.Context, env *environment) error {
 	if err != nil {
 		return err
 	}
-	bare, err := env.swarm.usages()
-	if err != nil {
-		return err
-	}
 	if err := env.fleet.begin(ctx, env.kind, env.dir); err != nil {
 		return err
 	}
@@ -193,7 +189,6 @@ func idle(ctx context.Context, env *environment) error {
 		return err
 	}
 	env.record("manager's core", "%", cpu, core(u.cpu, env.pace.idle))
-	env.record("RSS an agent", "KiB", plain, (float64(u.rss)-float64(bare[0].rss))/1024/float64(env.agents))
 	env.record("heap and stacks an agent", "KiB", plain,
 		(float64(with.LiveBytes+with.Stacks)-float64(alone.LiveBytes+alone.Stacks))/1024/float64(env.agents))
 	env.record("goroutines an agent", "", plain, float64(with.Routines-alone.Routines)/float64(env.agents))

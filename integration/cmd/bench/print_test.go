@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,27 @@ func TestThePublishedTableMatchesTheStoredFigures(t *testing.T) {
 	for name, want := range published {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s is not current (%v); run: bin/bench -fill docs/dev/benchmarks.md </dev/null", name, err)
+		}
+	}
+}
+
+func TestEachMissedTargetIsPublishedWithItsBound(t *testing.T) {
+	const page = "../../../docs/dev/benchmarks.md"
+	text, textErr := os.ReadFile(page)
+	figures, figuresErr := os.ReadFile(figuresFile(page))
+	all, err := readLines(bytes.NewReader(figures))
+	if err := errors.Join(textErr, figuresErr, err); err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(text), "\n## Missed targets\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	rows := strings.Split(section, "\n")
+	for _, l := range all {
+		explains := func(row string) bool {
+			return strings.HasPrefix(row, "| `"+l.scenarioName()+"` |") && strings.Contains(row, l.Metric)
+		}
+		if l.OK != nil && !*l.OK && !slices.ContainsFunc(rows, explains) {
+			t.Errorf(`%s: %q misses its target, and has no row under "Missed targets" in benchmarks.md`, l.Scenario, l.Metric)
 		}
 	}
 }

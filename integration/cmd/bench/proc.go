@@ -17,7 +17,6 @@ type usage struct {
 	cpu     time.Duration
 	system  time.Duration // the kernel's part of cpu
 	peak    uint64        // peak resident memory in bytes since the last mark
-	rss     uint64        // current resident memory in bytes
 	written uint64        // bytes written to disks
 }
 
@@ -54,10 +53,7 @@ func usageOf(pid int) (u usage, err error) {
 	if u.peak, err = number(dir+"status", "VmHWM:"); err != nil {
 		return u, err
 	}
-	if u.rss, err = number(dir+"status", "VmRSS:"); err != nil {
-		return u, err
-	}
-	u.peak, u.rss = u.peak<<10, u.rss<<10
+	u.peak <<= 10
 	u.written, err = number(dir+"io", "write_bytes:")
 	return u, err
 }

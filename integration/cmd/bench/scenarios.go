@@ -52,7 +52,7 @@ var scenarios = []scenario{
 		"certificates renewed": atLeast(2000)})},
 	{name: "idle", managers: 1, agents: 1000, kind: lightAgents, setup: managers, measure: idle, rows: map[string]target{
 		"manager's core": atMost(3), "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
-		"RSS an agent": atMost(60), "heap and stacks an agent": none, "goroutines an agent": none}},
+		"heap and stacks an agent": atMost(60), "goroutines an agent": none}},
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
 	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},

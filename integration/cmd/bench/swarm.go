@@ -255,7 +255,6 @@ func (s *swarm) since(before []usage) (sum usage, err error) {
 		sum.system += u.system - before[i].system
 		sum.written += u.written - before[i].written
 		sum.peak = max(sum.peak, u.peak)
-		sum.rss = max(sum.rss, u.rss)
 	}
 	return sum, err
 }
