@@ -62,7 +62,7 @@ type finding struct {
 	Omitted uint32 `json:",omitempty"`
 }
 
-// advisoryChecks set no exit code, because a swarm that has passed with version 0.2 must still pass.
+// advisoryChecks set no exit code, because their findings are usual in a swarm that is secure, such as a pinned database.
 var advisoryChecks = []string{"volume-backups", "node-loss"}
 
 // unskipped returns the advisory checks that the managers must run. In a large swarm, node-loss takes seconds.
