@@ -226,11 +226,11 @@ func (r *Runner) snapshot(ctx context.Context) error {
 			begin := time.Now()
 			err := error(nil)
 			if w.write != nil {
-				err = r.takeSnapshot(w)
+				err = r.takeSnapshot(ctx, w)
 				r.recordSnapshot(w, time.Since(begin), err)
 			}
 			if w.rewrite != nil {
-				w.rewrite.done <- r.finishRewrite(w, err)
+				w.rewrite.done <- r.finishRewrite(ctx, w, err)
 			} else if err != nil {
 				r.log.LogAttrs(ctx, slog.LevelWarn, "taking a snapshot failed, the log grows until the next one", slog.Uint64("index", w.index), slog.Any("err", err))
 			}
@@ -238,7 +238,7 @@ func (r *Runner) snapshot(ctx context.Context) error {
 	}
 }
 
-func (r *Runner) takeSnapshot(w snapshotWork) error {
+func (r *Runner) takeSnapshot(ctx context.Context, w snapshotWork) error {
 	// A state file is named after its term and index. Another state of the same index
 	// would overwrite the file that the log uses.
 	if have, err := w.disk.storage.Snapshot(); err != nil || have.GetMetadata().GetIndex() >= w.index {
@@ -258,20 +258,34 @@ func (r *Runner) takeSnapshot(w snapshotWork) error {
 	if err != nil {
 		return fmt.Errorf("create snapshot %d: %w", w.index, err)
 	}
-	return r.saveSnapshot(w.disk, snap)
+	return r.saveSnapshot(ctx, w.disk, snap)
 }
 
 // saveSnapshot makes a snapshot of this log's own entries durable, and drops what it replaces.
-func (r *Runner) saveSnapshot(d *openLog, snap *raftpb.Snapshot) error {
+func (r *Runner) saveSnapshot(ctx context.Context, d *openLog, snap *raftpb.Snapshot) error {
 	if err := d.SaveSnapshot(snap); err != nil {
 		return err
 	}
-	if to := r.compactTo(d.storage, snap.GetMetadata().GetIndex()); to > 0 {
-		if err := d.storage.Compact(to); err != nil && !errors.Is(err, raft.ErrCompacted) {
-			return fmt.Errorf("compact the log to %d: %w", to, err)
-		}
+	if err := r.compact(ctx, d.storage, r.compactTo(d.storage, snap.GetMetadata().GetIndex())); err != nil {
+		return err
 	}
 	return d.Release(r.cfg.Snapshots().Old)
+}
+
+// compact removes the entries up to an applied index from memory. It waits until raft knows that they
+// are applied: before a campaign, raft reads those that it takes for unapplied, and panics without them.
+func (r *Runner) compact(ctx context.Context, s *raft.MemoryStorage, to uint64) error {
+	if first, err := s.FirstIndex(); err != nil || to < first {
+		return err
+	}
+	err := r.coreApplied.wait(ctx, to)
+	if err == nil {
+		err = s.Compact(to)
+	}
+	if err != nil && !errors.Is(err, raft.ErrCompacted) {
+		return fmt.Errorf("compact the log to %d: %w", to, err)
+	}
+	return nil
 }
 
 const (

@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/containerd/errdefs"
@@ -70,7 +69,7 @@ func (r *Runner) beginRewrite(n *logRewrite) {
 }
 
 // finishRewrite rewrites the log from the newest snapshot.
-func (r *Runner) finishRewrite(w snapshotWork, err error) error {
+func (r *Runner) finishRewrite(ctx context.Context, w snapshotWork, err error) error {
 	if err != nil {
 		return err
 	}
@@ -82,8 +81,8 @@ func (r *Runner) finishRewrite(w snapshotWork, err error) error {
 		return err
 	}
 	// Members that need older entries receive the snapshot.
-	if err := w.disk.storage.Compact(snap.GetMetadata().GetIndex()); err != nil && !errors.Is(err, raft.ErrCompacted) {
-		return fmt.Errorf("compact the log: %w", err)
+	if err := r.compact(ctx, w.disk.storage, snap.GetMetadata().GetIndex()); err != nil {
+		return err
 	}
 	return w.disk.Rewrite(snap)
 }

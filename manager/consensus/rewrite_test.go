@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skep-project/skep/internal/durable/durabletest"
@@ -118,6 +119,58 @@ func TestAfterARewriteThePreviousKeyDecryptsNothing(t *testing.T) {
 	if n := again.len(); n != 27 {
 		t.Errorf("%d lines after a restart with only the new key, want 27", n)
 	}
+}
+
+// observedMachine calls applied after each transaction.
+type observedMachine struct {
+	testMachine
+	applied func()
+}
+
+func (m *observedMachine) Apply(index uint64, clock int64, txs [][]byte) []error {
+	if len(txs) > 0 {
+		defer m.applied()
+	}
+	return m.testMachine.Apply(index, clock, txs)
+}
+
+// Before a campaign, raft reads the entries that it takes for unapplied, and panics without them.
+func TestARewriteKeepsEntriesUntilRaftKnowsThatTheyAreApplied(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := &observedMachine{}
+		cfg := testConfig(t, m)
+		if err := Bootstrap(cfg, nil); err != nil {
+			t.Fatal(err)
+		}
+		r := mustOpen(t, cfg)
+		held, release := make(chan struct{}), make(chan struct{})
+		var known uint64
+		m.applied = func() { // holds the step goroutine before it gets the report of this entry
+			r.call(func(c *Core) { known = c.applied; close(held); <-release })
+			<-held
+		}
+		running(t, r)
+		untilLeader(t, r)
+		if _, err := r.Propose(t.Context(), []byte("a line")); err != nil {
+			t.Fatal(err)
+		}
+		<-held
+		rewritten := make(chan error)
+		go func() { rewritten <- r.RewriteLog(t.Context(), cfg.Ring.Active()) }()
+		synctest.Wait()
+		storage := r.disk.Load().storage
+		if first, _ := storage.FirstIndex(); first > known+1 {
+			t.Errorf("the log begins at %d, but raft knows only that %d is applied", first, known)
+		}
+		close(release)
+		if err := <-rewritten; err != nil {
+			t.Fatal(err)
+		}
+		if first, _ := storage.FirstIndex(); first != known+2 {
+			t.Errorf("after the rewrite, the log begins at %d, want %d", first, known+2)
+		}
+	})
 }
 
 // TestAnEntryWaitsForItsMissingDataKey checks that an entry waits for its missing

@@ -60,6 +60,7 @@ type Runner struct {
 	appends     *workQueue[appendWork]
 	applies     *workQueue[applyWork]
 	applied     indexWaiter
+	coreApplied indexWaiter // follows applied, when the core has got the report
 	statusWatch *statusWatch
 
 	disk          atomic.Pointer[openLog]

@@ -36,6 +36,7 @@ func (r *Runner) step(ctx context.Context) error {
 			ticked = true
 		}
 		r.processInbox(r.inbox.take(r.core.Full()))
+		r.coreApplied.raise(r.core.applied)
 		if r.logErr.Load() != nil {
 			continue
 		}

@@ -53,7 +53,7 @@ func (r *Runner) copySnapshots(ctx context.Context) error {
 			return nil
 		case w := <-r.snaps: // a rewrite
 			w.disk = r.disk.Load()
-			w.rewrite.done <- r.finishRewrite(w, r.copySnapshot(ctx))
+			w.rewrite.done <- r.finishRewrite(ctx, w, r.copySnapshot(ctx))
 		case <-t.C:
 			if r.logErr.Load() != nil || !r.copyDue() {
 				continue
@@ -115,5 +115,5 @@ func (r *Runner) copySnapshot(ctx context.Context) error {
 		return fmt.Errorf("copy snapshot %d: %w", at, err)
 	}
 	r.logBytes.Add(-size)
-	return r.saveSnapshot(d, own)
+	return r.saveSnapshot(ctx, d, own)
 }
