@@ -38,10 +38,11 @@ func TestParseCgroup(t *testing.T) {
 func TestOrphaned(t *testing.T) {
 	t.Parallel()
 	living, short := newNames()
-	reborn := fmt.Sprintf("%s%d-1-1", namePrefix, os.Getpid()) // the pid exists, but belongs to another process
+	reborn := fmt.Sprintf("%s%d-1-1", localPrefix(), os.Getpid()) // the pid exists, but belongs to another process
 	for name, want := range map[string]bool{
-		living: false, reborn: true, namePrefix + "2147483646-5-1": true,
-		"": false, "eth0": false, namePrefix + "x-y-z": false, "skep-lab": false,
+		living: false, reborn: true, localPrefix() + "2147483646-5-1": true,
+		namePrefix + "other-2147483646-5-1": false, namePrefix + "2147483646-5-1": false, // of another PID namespace, or an unknown one
+		"": false, "eth0": false, localPrefix() + "x-y-z": false, "skep-lab": false,
 	} {
 		if got := orphaned(name); got != want {
 			t.Errorf("orphaned(%q) = %v, want %v", name, got, want)

@@ -14,14 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namePrefix is the first part of every lab's name. The owner's pid, the start time of
-// that process and the lab's number in the process follow.
+// namePrefix is the first part of every lab's name. The owner's PID namespace, its pid, the
+// start time of that process and the lab's number in the process follow.
 const namePrefix = "skep-lab-"
+
+// localPrefix returns the first part of the names of the labs whose owners are in the PID namespace of this process.
+func localPrefix() string {
+	var namespace unix.Stat_t
+	_ = unix.Stat("/proc/self/ns/pid", &namespace) // fails in a kernel without PID namespaces, where no host boots
+	return namePrefix + strconv.FormatUint(namespace.Ino, 36) + "-"
+}
 
 // newNames returns the name of a new lab, which identifies its process, and a short form for names of at most 15 characters.
 func newNames() (name, shortID string) {
 	pid, number := os.Getpid(), labs.Add(1)
-	return fmt.Sprintf("%s%d-%s-%d", namePrefix, pid, startTime(pid), number), fmt.Sprintf("sk%d%c", pid, 'a'+rune(number%26))
+	return fmt.Sprintf("%s%d-%s-%d", localPrefix(), pid, startTime(pid), number), fmt.Sprintf("sk%d%c", pid, 'a'+rune(number%26))
 }
 
 // startTime returns field 22 of /proc/PID/stat, the start time of the process in ticks
@@ -39,9 +46,10 @@ func startTime(pid int) string {
 	return fields[19]
 }
 
-// orphaned reports whether name belongs to a lab whose owner has ended.
+// orphaned reports whether name belongs to a lab whose owner has ended. Containers can share cgroups, links and
+// directories, but a pid from another PID namespace says nothing about its process.
 func orphaned(name string) bool {
-	rest, ok := strings.CutPrefix(name, namePrefix)
+	rest, ok := strings.CutPrefix(name, localPrefix())
 	parts := strings.Split(rest, "-")
 	if !ok || len(parts) != 3 {
 		return false
