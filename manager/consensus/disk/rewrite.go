@@ -22,7 +22,7 @@ const (
 	newWALTemp = newWAL + ".tmp"
 )
 
-// Rewrite rewrites the log so that it starts at snapshot s, which must be the newest one.
+// Rewrite rewrites the log so that it starts at snapshot s, and refuses if there is a newer one.
 // It removes everything older: previous entries, overwritten entries and other snapshots.
 //
 // A crash at any moment leaves the old log or the new one; the next Open removes the
@@ -35,6 +35,9 @@ func (l *Log) Rewrite(s *raftpb.Snapshot) error {
 		return err
 	}
 	at := walRecordOf(s)
+	if newest := l.newest.Load(); newest > at.GetIndex() {
+		return fmt.Errorf("rewrite log %s from snapshot %d: snapshot %d is newer", l.path, at.GetIndex(), newest)
+	}
 	if err := l.rebuildWAL(at); err != nil {
 		return fmt.Errorf("rewrite log %s from snapshot %d: %w", l.path, at.GetIndex(), err)
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,26 @@ func findTexts(t *testing.T, dir string, texts ...string) (found []string) {
 		t.Fatal(err)
 	}
 	return found
+}
+
+// A snapshot of the leader can arrive between the member's own snapshot and the rewrite.
+func TestARewriteDoesNotGoBackToAnOlderSnapshot(t *testing.T) {
+	t.Parallel()
+	dir, l, older := logWithOldEntries(t)
+	snapshotAt(t, l, 2, 12, 100)
+	if err := l.Rewrite(older); err == nil || !strings.Contains(err.Error(), "snapshot 12 is newer") {
+		t.Errorf("rewrite from the older snapshot: %v, want a refusal", err)
+	}
+	mustSave(t, l, hard(2, 14), nil)
+	mustClose(t, l)
+	l, st, err := Open(dir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mustClose(t, l)
+	if at := st.Snapshot.GetMetadata().GetIndex(); at != 12 {
+		t.Errorf("the log opens at snapshot %d, want 12", at)
+	}
 }
 
 func TestARewrittenLogHasNoOldEntries(t *testing.T) {
