@@ -90,7 +90,7 @@ func (r *Runner) write(batch []appendWork) error {
 	}
 	r.durable.record(hs, entries)
 	for _, a := range batch {
-		if err := a.Store(d.storage); err != nil {
+		if err := d.store(a.Append); err != nil {
 			return err
 		}
 		if a.Snapshot != nil {
@@ -162,7 +162,8 @@ func (r *Runner) reopen(ctx context.Context) error {
 			r.log.LogAttrs(ctx, slog.LevelWarn, "reopening the log failed, will retry", slog.Any("err", err))
 			continue
 		}
-		r.applies.put(applyWork{reopened: &reopenedLog{file: file, state: st, epoch: old.epoch + 1}})
+		r.reopened.Store(&reopenedLog{file: file, state: st, epoch: old.epoch + 1})
+		r.applies.put(applyWork{reopened: true})
 		return nil
 	}
 }

@@ -25,7 +25,7 @@ import (
 type applyWork struct {
 	apply    *Apply
 	restore  *raftpb.Snapshot
-	reopened *reopenedLog
+	reopened bool
 	snapshot bool
 	rewrite  *logRewrite
 	replace  *replacement
@@ -76,17 +76,20 @@ func (r *Runner) apply(ctx context.Context) error {
 
 func (r *Runner) applyOne(ctx context.Context, w applyWork) error {
 	switch {
-	case w.reopened != nil:
-		return r.installReopened(ctx, w.reopened)
+	case w.reopened:
+		return r.installReopened(ctx, r.reopened.Swap(nil))
 	case w.rewrite != nil:
 		r.beginRewrite(w.rewrite)
 		return nil
 	case w.replace != nil:
 		r.beginReplacement(ctx, w.replace)
 		return nil
+	case w.epoch < r.appliesFrom:
+		return nil // the core of the reopened log repeats it
 	case w.restore != nil:
 		if err := r.restoreWithKey(ctx, r.disk.Load(), w.restore); err != nil {
 			if r.logErr.Load() != nil {
+				r.appliesFrom = w.epoch + 1
 				return nil // the log has failed; reopening it restores the snapshot
 			}
 			return err

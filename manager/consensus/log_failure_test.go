@@ -1,9 +1,11 @@
 package consensus
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,6 +15,8 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager/consensus/disk"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -38,6 +42,13 @@ func (d faultyDisk) Save(hs *raftpb.HardState, es []*raftpb.Entry) error {
 	}
 	d.syncs.Add(1)
 	return d.logFile.Save(hs, es)
+}
+
+func (d faultyDisk) WriteState(name string, write func(io.Writer) error) (disk.Summary, error) {
+	if d.fail.Load() {
+		return disk.Summary{}, errDisk
+	}
+	return d.logFile.WriteState(name, write)
 }
 
 func (d faultyDisk) Free() (uint64, error) { return d.free.Load(), nil }
@@ -354,4 +365,86 @@ func TestForceNewKeepsTheStateOfTheMember(t *testing.T) {
 	if _, err := Open(cfg); err == nil {
 		t.Error("the directory of the new history was opened with the old history id")
 	}
+}
+
+func TestARewriteAfterAFailedSnapshotNeedsNoNewEntry(t *testing.T) {
+	t.Parallel()
+	runInBubble(t, false, func(t *testing.T, r *Runner, d faultyDisk, _ *testMachine) {
+		untilLeader(t, r)
+		useSecondKey(t, r.cfg.Ring)
+		propose(t, r, 1)
+		synctest.Wait()
+		d.fail.Store(true)
+		if err := r.RewriteLog(t.Context(), 2); !errors.Is(err, errDisk) {
+			t.Errorf("rewrite on the broken disk: %v, want its error", err)
+		}
+		d.fail.Store(false)
+		if err := r.RewriteLog(t.Context(), 2); err != nil {
+			t.Errorf("second rewrite: %v", err)
+		}
+	})
+}
+
+func useSecondKey(t *testing.T, ring *sealed.Keyring) {
+	t.Helper()
+	if err := ring.Add(2, sealed.NewSecret(bytes.Repeat([]byte{7}, sealed.KeyBytes))); err != nil {
+		t.Fatal(err)
+	}
+	ring.RaiseActive(2)
+}
+
+// behindASnapshot runs a test in virtual time with a follower whose log has failed and was reopened, while a snapshot of the
+// leader waited for the second data key. The leader has six transactions, and one of them waits behind that snapshot.
+func behindASnapshot(t *testing.T, test func(t *testing.T, follower Config, m *testMachine, stop func() error)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		peers, m := &network{runners: map[uint64]*Runner{}}, &testMachine{}
+		first, second := testConfig(t, &testMachine{}), testConfig(t, m)
+		first.Transport, second.Transport = &endpoint{network: peers, id: first.RaftID}, &endpoint{network: peers, id: second.RaftID}
+		ring, err := sealed.KeyringFromProto(first.Ring.Proto())
+		second.Cluster, second.History, second.Ring = first.Cluster, first.History, ring
+		second.MissingKey = func(context.Context) error { return nil }
+		if err := errors.Join(err, Bootstrap(first, nil), JoinDir(second)); err != nil {
+			t.Fatal(err)
+		}
+		leader := mustOpen(t, first)
+		running(t, leader)
+		untilLeader(t, leader)
+		useSecondKey(t, first.Ring)
+		propose(t, leader, 3)
+		second, d := faulty(second, nil)
+		stop := running(t, mustOpen(t, second))
+		if err := errors.Join(leader.RewriteLog(t.Context(), 2), leader.ChangeMembership(t.Context(), Change{Kind: AddLearner, RaftID: second.RaftID}, []byte("learner"))); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		propose(t, leader, 1)
+		time.Sleep(time.Second)
+		d.fail.Store(true)
+		propose(t, leader, 1)
+		time.Sleep(time.Second)
+		d.fail.Store(false)
+		time.Sleep(2 * reopenInterval)
+		test(t, second, m, stop)
+	})
+}
+
+func TestEntriesWaitForTheSnapshotThatAFailedLogCouldNotRestore(t *testing.T) {
+	t.Parallel()
+	behindASnapshot(t, func(t *testing.T, follower Config, m *testMachine, stop func() error) {
+		useSecondKey(t, follower.Ring)
+		time.Sleep(3 * reopenInterval)
+		if err := stop(); err != nil || m.len() != 6 {
+			t.Errorf("the follower has %d transactions and ends with %v, want 6 and no error", m.len(), err)
+		}
+	})
+}
+
+func TestAStopClosesAReopenedLogThatIsNotInUseYet(t *testing.T) {
+	t.Parallel()
+	behindASnapshot(t, func(t *testing.T, follower Config, _ *testMachine, stop func() error) {
+		_ = stop() // reports the failed log
+		useSecondKey(t, follower.Ring)
+		running(t, mustOpen(t, follower))
+	})
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/skep-project/skep/internal/sealed"
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -60,7 +59,8 @@ func (r *Runner) beginRewrite(n *logRewrite) {
 		return
 	}
 	w := snapshotWork{disk: r.disk.Load(), rewrite: n}
-	if at := r.applier.Index(); at > r.sinceSnapshot.last {
+	have, _ := w.disk.storage.Snapshot() // a MemoryStorage returns no error here
+	if at := r.applier.Index(); at > have.GetMetadata().GetIndex() {
 		w.write, w.manifest = r.cfg.Machine.Encode(), r.applier.Manifest(r.cfg.Cluster, r.cfg.History)
 		w.term, w.index, w.conf = r.applier.Term(), at, proto.CloneOf(r.applier.Conf())
 		r.sinceSnapshot = snapshotProgress{last: at}
@@ -77,7 +77,7 @@ func (r *Runner) finishRewrite(ctx context.Context, w snapshotWork, err error) e
 	if err != nil {
 		return err
 	}
-	if err := r.checkDataKey(w.disk.storage, snap, w.rewrite.key); err != nil {
+	if err := checkDataKey(w.disk, snap, w.rewrite.key); err != nil {
 		return err
 	}
 	// Members that need older entries receive the snapshot.
@@ -89,7 +89,7 @@ func (r *Runner) finishRewrite(ctx context.Context, w snapshotWork, err error) e
 
 // checkDataKey returns ErrCannotRewrite unless the snapshot and all later entries are encrypted with
 // key or a newer one.
-func (r *Runner) checkDataKey(s *raft.MemoryStorage, snap *raftpb.Snapshot, key uint32) error {
+func checkDataKey(l *openLog, snap *raftpb.Snapshot, key uint32) error {
 	m, err := ParseManifest(snap)
 	if err != nil {
 		return err
@@ -97,12 +97,7 @@ func (r *Runner) checkDataKey(s *raft.MemoryStorage, snap *raftpb.Snapshot, key 
 	if m.GetKeyId() < key {
 		return fmt.Errorf("snapshot %d is encrypted with data key %d: %w", snap.GetMetadata().GetIndex(), m.GetKeyId(), ErrCannotRewrite)
 	}
-	last, _ := s.LastIndex() // a MemoryStorage returns no error here
-	from := snap.GetMetadata().GetIndex() + 1
-	if last < from {
-		return nil
-	}
-	entries, err := s.Entries(from, last+1, 1<<62)
+	entries, err := l.entriesAfter(snap.GetMetadata().GetIndex())
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}

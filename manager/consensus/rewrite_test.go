@@ -7,6 +7,7 @@ import (
 	"io"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"github.com/skep-project/skep/internal/durable/durabletest"
 	"github.com/skep-project/skep/internal/sealed"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -118,6 +121,34 @@ func TestAfterARewriteThePreviousKeyDecryptsNothing(t *testing.T) {
 	propose(1)
 	if n := again.len(); n != 27 {
 		t.Errorf("%d lines after a restart with only the new key, want 27", n)
+	}
+}
+
+func TestTheKeysOfALogAreCheckedWhileNewLeadersShortenIt(t *testing.T) {
+	t.Parallel()
+	manifest, err := proto.Marshal(&logv1.Manifest{Format: ManifestFormat, KeyId: 2})
+	snap := &raftpb.Snapshot{Data: manifest, Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(5)), Term: new(uint64(1))}}
+	l := &openLog{storage: raft.NewMemoryStorage()}
+	if err := errors.Join(err, l.store(&Append{Snapshot: snap})); err != nil {
+		t.Fatal(err)
+	}
+	tail := []*raftpb.Entry{{Index: new(uint64(6))}, {Index: new(uint64(7))}}
+	var leaders sync.WaitGroup
+	defer leaders.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	leaders.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			if err := l.store(&Append{Entries: tail[:1+i%2]}); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	for range 50_000 {
+		if err := checkDataKey(l, snap, 2); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

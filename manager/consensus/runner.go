@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	mrand "math/rand/v2"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -64,7 +66,8 @@ type Runner struct {
 	statusWatch *statusWatch
 
 	disk          atomic.Pointer[openLog]
-	core          *Core // owned by the step goroutine; before Run by Open
+	reopened      atomic.Pointer[reopenedLog] // until the apply goroutine takes it
+	core          *Core                       // owned by the step goroutine; before Run by Open
 	started       atomic.Bool
 	diskFull      atomic.Bool           // free disk space is too low
 	logErr        atomic.Pointer[error] // why the log cannot be written; nil if it can
@@ -74,8 +77,11 @@ type Runner struct {
 	// replacing is the replacement that waits until its index is applied, or nil. The
 	// apply goroutine owns it.
 	replacing *replacement
-	epoch     uint64          // owned by the step goroutine
-	published publishedStatus // owned by the step goroutine; before Run by Open
+	// appliesFrom is the oldest epoch whose entries can be applied: those of earlier ones follow
+	// a snapshot that was not restored. The apply goroutine owns it.
+	appliesFrom uint64
+	epoch       uint64          // owned by the step goroutine
+	published   publishedStatus // owned by the step goroutine; before Run by Open
 
 	durable durableState
 	stats   stats
@@ -88,6 +94,26 @@ type openLog struct {
 	logFile
 	storage *raft.MemoryStorage
 	epoch   uint64 // incremented at each reopening; work of an earlier epoch is dropped
+	// storing keeps the end of storage in place. A new leader can shorten the log, and storage panics at a read beyond its end.
+	storing sync.Mutex
+}
+
+// store adds a durable append to the storage.
+func (l *openLog) store(a *Append) error {
+	l.storing.Lock()
+	defer l.storing.Unlock()
+	return a.Store(l.storage)
+}
+
+// entriesAfter returns all entries after an index.
+func (l *openLog) entriesAfter(index uint64) ([]*raftpb.Entry, error) {
+	l.storing.Lock()
+	defer l.storing.Unlock()
+	last, err := l.storage.LastIndex()
+	if err != nil || last <= index {
+		return nil, err
+	}
+	return l.storage.Entries(index+1, last+1, math.MaxUint64)
 }
 
 // Open reads the member's directory and restores the Machine. The member takes part in
@@ -264,6 +290,9 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.abandon()
 	last, _ := r.statusWatch.get()
 	r.statusWatch.set(last.stopped(last.Failed))
+	if unused := r.reopened.Load(); unused != nil {
+		err = errors.Join(err, unused.file.Close())
+	}
 	return errors.Join(err, r.disk.Load().Close())
 }
 
