@@ -190,6 +190,10 @@ func (l *Log) Save(hs *raftpb.HardState, entries []*raftpb.Entry) error {
 	if err := l.failure(); err != nil {
 		return err
 	}
+	// An entry is applied before its commit is saved. A commit index below a snapshot would make that one invalid.
+	if at := l.newest.Load(); !raft.IsEmptyHardState(hs) && hs.GetCommit() < at {
+		hs = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: &at}
+	}
 	err := l.wal.Save(hs, entries)
 	if err == nil && l.syncNext.Swap(false) {
 		// When the log is read, a snapshot counts only if the commit index has reached
@@ -281,6 +285,7 @@ func (l *Log) Close() error {
 			return fmt.Errorf("close log %s: %w", l.path, err)
 		}
 		l.wal = nil
+		_ = l.fail(fmt.Errorf("log %s: %w", l.path, fs.ErrClosed))
 		unclosedLogs.CompareAndDelete(l.path, l)
 	}
 	return errors.Join(l.snaps.Close(), l.root.Close())

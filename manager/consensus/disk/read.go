@@ -3,13 +3,18 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/containerd/errdefs"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
@@ -45,13 +50,60 @@ func (l *Log) read(log *slog.Logger) (State, error) {
 	return l.readFrom(nil)
 }
 
-// readAll reads everything after the snapshot at which w was opened.
-func readAll(w *wal.WAL) (meta []byte, hs *raftpb.HardState, entries []*raftpb.Entry, err error) {
+// readAll reads everything after the snapshot at, at which w was opened.
+//
+// An entry overwrites all that follow its index. ReadAll skips the entries up to the snapshot, so if the last one
+// written is among them, it returns a tail that no longer exists. Only a tail without a committed entry can be one.
+func (l *Log) readAll(w *wal.WAL, at *walpb.Snapshot) (meta []byte, hs *raftpb.HardState, entries []*raftpb.Entry, err error) {
 	err = recoverDecode(func() (err error) {
 		meta, hs, entries, err = w.ReadAll()
+		if err != nil || len(entries) == 0 || hs.GetCommit() > at.GetIndex() {
+			return err
+		}
+		last, err := l.lastWrittenIndex()
+		if last <= at.GetIndex() {
+			entries = nil
+		}
 		return err
 	})
 	return meta, hs, entries, err
+}
+
+// lastWrittenIndex returns the index of the last entry record of the WAL, or 0.
+func (l *Log) lastWrittenIndex() (uint64, error) {
+	files, err := os.ReadDir(l.walDir())
+	if err != nil {
+		return 0, err
+	}
+	for _, f := range slices.Backward(files) {
+		if strings.HasSuffix(f.Name(), ".wal") {
+			if last, err := l.lastIndexOfSegment(f.Name()); last > 0 || err != nil {
+				return last, err
+			}
+		}
+	}
+	return 0, nil
+}
+
+func (l *Log) lastIndexOfSegment(name string) (last uint64, err error) {
+	f, err := l.root.Open(filepath.Join(walName, name))
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close() // it was only read
+	decoder, record := wal.NewDecoder(fileutil.NewFileReader(f)), &walpb.Record{}
+	for err = decoder.Decode(record); err == nil; err = decoder.Decode(record) {
+		switch record.GetType() {
+		case wal.CrcType:
+			decoder.UpdateCRC(record.GetCrc())
+		case wal.EntryType:
+			last = wal.MustUnmarshalEntry(record.GetData()).GetIndex()
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		return 0, fmt.Errorf("segment %s: %w", name, err)
+	}
+	return last, nil
 }
 
 // recoverDecode turns a panic of read into an error. etcd's WAL panics if a record has a valid
@@ -82,7 +134,7 @@ func (l *Log) readFrom(s *raftpb.Snapshot) (State, error) {
 		if err != nil {
 			return State{}, fmt.Errorf("read from snapshot %d: %w", at.GetIndex(), err)
 		}
-		data, hs, entries, err := readAll(w)
+		data, hs, entries, err := l.readAll(w, at)
 		if err == nil {
 			l.wal, l.meta = w, data
 			meta, err := parseMeta(data)

@@ -95,7 +95,7 @@ func (l *Log) rebuildWAL(at *walpb.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	meta, hs, entries, err := readAll(old)
+	meta, hs, entries, err := l.readAll(old, at)
 	_ = old.Close() // a read-only WAL has nothing else to close after reading
 	if err != nil {
 		return err

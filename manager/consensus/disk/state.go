@@ -61,7 +61,7 @@ func (l *Log) writeState(name, tmp string, write func(io.Writer) error) (Summary
 }
 
 // OpenState opens the state file that m names.
-func (l *Log) OpenState(m *logv1.Manifest) (io.ReadCloser, error) {
+func (l *Log) OpenState(m *logv1.Manifest) (io.ReadSeekCloser, error) {
 	if !stateName(m.GetFile()) {
 		return nil, fmt.Errorf("open state %q: not the name of a state file: %w", m.GetFile(), errdefs.ErrInvalidArgument)
 	}
@@ -132,9 +132,18 @@ func (l *Log) Release(old int) error {
 		return err
 	}
 	var snaps []string
+	indexes := map[string]uint64{}
 	for _, n := range names {
-		if base, ok := strings.CutSuffix(n, ".snap"); ok {
-			snaps = append(snaps, base)
+		base, ok := strings.CutSuffix(n, ".snap")
+		if !ok {
+			continue
+		}
+		var term, index uint64
+		if _, err := fmt.Sscanf(base, "%016x-%016x", &term, &index); err != nil {
+			return fmt.Errorf("snapshot %s: %w", base, err)
+		}
+		if index <= l.newest.Load() { // an interrupted Install leaves a newer one, which the log does not use
+			snaps, indexes[base] = append(snaps, base), index
 		}
 	}
 	slices.Sort(snaps)
@@ -149,12 +158,7 @@ func (l *Log) Release(old int) error {
 			err = errors.Join(err, l.snaps.Remove(n))
 		}
 	}
-	var term, index uint64
-	previous := kept[max(0, len(kept)-keepSnapshots)]
-	if _, serr := fmt.Sscanf(previous, "%016x-%016x", &term, &index); serr != nil {
-		return errors.Join(err, fmt.Errorf("snapshot %s: %w", previous, serr))
-	}
-	return errors.Join(err, l.releaseSegments(index))
+	return errors.Join(err, l.releaseSegments(indexes[kept[max(0, len(kept)-keepSnapshots)]]))
 }
 
 // releaseSegments removes the WAL segments that contain nothing after index.
