@@ -94,9 +94,13 @@ func (r *Runner) write(batch []appendWork) error {
 			return err
 		}
 		if a.Snapshot != nil {
+			snap, err := openSnapshot(d, a.Snapshot)
+			if err != nil {
+				return err
+			}
 			// Queued before the core learns of it, because the core then emits the
 			// entries after it.
-			r.applies.put(applyWork{restore: a.Snapshot, epoch: a.epoch})
+			r.applies.put(applyWork{restore: snap})
 		}
 		if len(a.Replies) > 0 {
 			r.cfg.Transport.Send(a.Replies)
@@ -162,8 +166,7 @@ func (r *Runner) reopen(ctx context.Context) error {
 			r.log.LogAttrs(ctx, slog.LevelWarn, "reopening the log failed, will retry", slog.Any("err", err))
 			continue
 		}
-		r.reopened.Store(&reopenedLog{file: file, state: st, epoch: old.epoch + 1})
-		r.applies.put(applyWork{reopened: true})
+		r.applies.put(applyWork{reopened: &reopenedLog{file: file, state: st, epoch: old.epoch + 1}})
 		return nil
 	}
 }

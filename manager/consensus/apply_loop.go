@@ -24,12 +24,23 @@ import (
 // replacement of the state.
 type applyWork struct {
 	apply    *Apply
-	restore  *raftpb.Snapshot
-	reopened bool
+	restore  *openedSnapshot
+	reopened *reopenedLog
 	snapshot bool
 	rewrite  *logRewrite
 	replace  *replacement
 	epoch    uint64
+}
+
+// close closes the files of work that is not done.
+func (w applyWork) close() error {
+	switch {
+	case w.restore != nil:
+		return w.restore.state.Close()
+	case w.reopened != nil:
+		return w.reopened.file.Close()
+	}
+	return nil
 }
 
 type reopenedLog struct {
@@ -63,12 +74,11 @@ func (r *Runner) apply(ctx context.Context) error {
 			return nil
 		case <-r.applies.wake:
 		}
-		for _, w := range r.applies.take() {
-			if err := r.applyOne(ctx, w); err != nil {
+		batch := r.applies.take()
+		for i, w := range batch {
+			if err := r.applyOne(ctx, w); err != nil || ctx.Err() != nil {
+				r.applies.put(batch[i+1:]...) // Run closes their files
 				return err
-			}
-			if ctx.Err() != nil {
-				return nil
 			}
 		}
 	}
@@ -76,22 +86,16 @@ func (r *Runner) apply(ctx context.Context) error {
 
 func (r *Runner) applyOne(ctx context.Context, w applyWork) error {
 	switch {
-	case w.reopened:
-		return r.installReopened(ctx, r.reopened.Swap(nil))
+	case w.reopened != nil:
+		return r.installReopened(ctx, w.reopened)
 	case w.rewrite != nil:
 		r.beginRewrite(w.rewrite)
 		return nil
 	case w.replace != nil:
 		r.beginReplacement(ctx, w.replace)
 		return nil
-	case w.epoch < r.appliesFrom:
-		return nil // the core of the reopened log repeats it
 	case w.restore != nil:
-		if err := r.restoreWithKey(ctx, r.disk.Load(), w.restore); err != nil {
-			if r.logErr.Load() != nil {
-				r.appliesFrom = w.epoch + 1
-				return nil // the log has failed; reopening it restores the snapshot
-			}
+		if err := r.restoreWithKey(ctx, w.restore); err != nil {
 			return err
 		}
 		r.sinceSnapshot = snapshotProgress{last: r.applier.Index()}
@@ -138,11 +142,6 @@ func (r *Runner) applyEntry(ctx context.Context, e *raftpb.Entry) (accepted *Acc
 	return accepted, err
 }
 
-// restoreWithKey calls restore and waits if the data key is missing.
-func (r *Runner) restoreWithKey(ctx context.Context, file logFile, snap *raftpb.Snapshot) error {
-	return r.withKey(ctx, snap.GetMetadata().GetIndex(), func() error { return r.restore(file, snap) })
-}
-
 // keyRetryInterval is the pause between two attempts to get a missing data key.
 const keyRetryInterval = time.Second
 
@@ -178,7 +177,8 @@ func (r *Runner) installReopened(ctx context.Context, b *reopenedLog) error {
 		}
 	}
 	if b.state.Snapshot.GetMetadata().GetIndex() > r.applier.Index() {
-		if err := r.restoreWithKey(ctx, b.file, b.state.Snapshot); err != nil {
+		restore := func() error { return r.restoreFrom(b.file, b.state.Snapshot) }
+		if err := r.withKey(ctx, b.state.Snapshot.GetMetadata().GetIndex(), restore); err != nil {
 			return errors.Join(err, b.file.Close())
 		}
 	}

@@ -198,7 +198,7 @@ func replay(cfg Config) (*Applier, uint64, error) {
 		return nil, 0, errors.Join(err, l.Close())
 	}
 	r := &Runner{cfg: old, applier: NewApplier(cfg.Machine, cfg.Ring, old.Cluster, old.History, &PendingProposals{})}
-	err = r.restore(l, st.Snapshot)
+	err = r.restoreFrom(l, st.Snapshot)
 	term := st.HardState.GetTerm()
 	for _, e := range st.Entries {
 		if err == nil {

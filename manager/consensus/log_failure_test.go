@@ -429,7 +429,7 @@ func behindASnapshot(t *testing.T, test func(t *testing.T, follower Config, m *t
 	})
 }
 
-func TestEntriesWaitForTheSnapshotThatAFailedLogCouldNotRestore(t *testing.T) {
+func TestASnapshotIsRestoredAlthoughItsLogHasFailedMeanwhile(t *testing.T) {
 	t.Parallel()
 	behindASnapshot(t, func(t *testing.T, follower Config, m *testMachine, stop func() error) {
 		useSecondKey(t, follower.Ring)
@@ -443,7 +443,7 @@ func TestEntriesWaitForTheSnapshotThatAFailedLogCouldNotRestore(t *testing.T) {
 func TestAStopClosesAReopenedLogThatIsNotInUseYet(t *testing.T) {
 	t.Parallel()
 	behindASnapshot(t, func(t *testing.T, follower Config, _ *testMachine, stop func() error) {
-		_ = stop() // reports the failed log
+		_ = stop() // reports the missing key
 		useSecondKey(t, follower.Ring)
 		running(t, mustOpen(t, follower))
 	})

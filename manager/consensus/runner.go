@@ -33,7 +33,7 @@ type logFile interface {
 	WriteState(name string, write func(io.Writer) error) (disk.Summary, error)
 	ReceiveState(*logv1.Manifest, io.Reader) error
 	CopyState(*logv1.Manifest, io.Reader) error
-	OpenState(*logv1.Manifest) (io.ReadCloser, error)
+	OpenState(*logv1.Manifest) (io.ReadSeekCloser, error)
 	Release(old int) error
 	Rewrite(*raftpb.Snapshot) error
 	SetMark(*logv1.HighWaterMark) error
@@ -66,8 +66,7 @@ type Runner struct {
 	statusWatch *statusWatch
 
 	disk          atomic.Pointer[openLog]
-	reopened      atomic.Pointer[reopenedLog] // until the apply goroutine takes it
-	core          *Core                       // owned by the step goroutine; before Run by Open
+	core          *Core // owned by the step goroutine; before Run by Open
 	started       atomic.Bool
 	diskFull      atomic.Bool           // free disk space is too low
 	logErr        atomic.Pointer[error] // why the log cannot be written; nil if it can
@@ -77,11 +76,8 @@ type Runner struct {
 	// replacing is the replacement that waits until its index is applied, or nil. The
 	// apply goroutine owns it.
 	replacing *replacement
-	// appliesFrom is the oldest epoch whose entries can be applied: those of earlier ones follow
-	// a snapshot that was not restored. The apply goroutine owns it.
-	appliesFrom uint64
-	epoch       uint64          // owned by the step goroutine
-	published   publishedStatus // owned by the step goroutine; before Run by Open
+	epoch     uint64          // owned by the step goroutine
+	published publishedStatus // owned by the step goroutine; before Run by Open
 
 	durable durableState
 	stats   stats
@@ -148,7 +144,7 @@ func (r *Runner) start(file logFile, st logState) error {
 		if err := storage.ApplySnapshot(st.Snapshot); err != nil {
 			return fmt.Errorf("start consensus: %w", err)
 		}
-		if err := r.restore(file, st.Snapshot); err != nil {
+		if err := r.restoreFrom(file, st.Snapshot); err != nil {
 			return err
 		}
 	}
@@ -225,26 +221,6 @@ func (r *Runner) checkMetadata(meta *logv1.WALMetadata) error {
 	return err
 }
 
-// restore loads the state of a snapshot into the Machine.
-func (r *Runner) restore(file logFile, snap *raftpb.Snapshot) error {
-	if r.isWitness() {
-		return r.applier.Restore(snap, nil)
-	}
-	m, err := ParseManifest(snap)
-	if err != nil {
-		return err
-	}
-	f, err := file.OpenState(m)
-	if err != nil {
-		return err
-	}
-	plain, err := sealed.NewReader(f, r.cfg.Ring, r.cfg.place())
-	if err == nil {
-		err = r.applier.Restore(snap, plain)
-	}
-	return errors.Join(err, f.Close())
-}
-
 func (c Config) place() sealed.FileContext {
 	return sealed.FileContext{Cluster: c.Cluster, History: c.History, Purpose: "snapshot"}
 }
@@ -290,8 +266,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.abandon()
 	last, _ := r.statusWatch.get()
 	r.statusWatch.set(last.stopped(last.Failed))
-	if unused := r.reopened.Load(); unused != nil {
-		err = errors.Join(err, unused.file.Close())
+	for _, undone := range r.applies.take() {
+		err = errors.Join(err, undone.close())
 	}
 	return errors.Join(err, r.disk.Load().Close())
 }
