@@ -12,7 +12,8 @@
 //	               until Install
 //	mark           the high-water mark: a checksum and a Mark
 //
-// Invariant: Open finds everything for which Save returned nil, or returns ErrRolledBack.
+// Invariant: Open finds every entry, term, vote and snapshot for which Save or SaveSnapshot
+// returned nil, or returns ErrRolledBack. A commit index alone is not synced.
 // A Log is not written again after a failed write; the caller must reopen it.
 package disk
 
@@ -25,8 +26,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -62,13 +61,11 @@ type Log struct {
 	// replace wal, so writes wait for them.
 	gate sync.RWMutex
 
-	// syncNext is true if a snapshot was saved after the last hard state.
-	syncNext atomic.Bool
+	meta []byte // the metadata at the start of the log
 
-	// meta is the metadata at the start of the log. hard is the newest hard state; only
-	// Save and Install write it.
-	meta []byte
-	hard *raftpb.HardState
+	// saving guards hard under the read lock of the gate, and orders the hard states in the WAL.
+	saving sync.Mutex
+	hard   *raftpb.HardState // the newest hard state
 
 	newest     atomic.Uint64 // index of the newest saved snapshot
 	receptions atomic.Uint64 // number of ReceiveState calls, for unique temporary names
@@ -171,6 +168,9 @@ func Open(dir string, log *slog.Logger) (*Log, State, error) {
 	if err == nil {
 		err = l.check(st)
 	}
+	if err == nil {
+		err = l.removeSnapshotsAfter(st.Snapshot.GetMetadata().GetIndex())
+	}
 	if err != nil {
 		return nil, State{}, errors.Join(fmt.Errorf("open log %s: %w", dir, err), l.Close())
 	}
@@ -190,22 +190,16 @@ func (l *Log) Save(hs *raftpb.HardState, entries []*raftpb.Entry) error {
 	if err := l.failure(); err != nil {
 		return err
 	}
-	// An entry is applied before its commit is saved. A commit index below a snapshot would make that one invalid.
-	if at := l.newest.Load(); !raft.IsEmptyHardState(hs) && hs.GetCommit() < at {
-		hs = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: &at}
-	}
-	err := l.wal.Save(hs, entries)
-	if err == nil && l.syncNext.Swap(false) {
-		// When the log is read, a snapshot counts only if the commit index has reached
-		// it. The WAL does not sync a hard state in which only the commit index has
-		// changed.
-		err = l.wal.Sync()
-	}
-	if err != nil {
-		return l.fail(fmt.Errorf("write log %s: %w", l.path, err))
-	}
+	l.saving.Lock()
+	defer l.saving.Unlock()
 	if !raft.IsEmptyHardState(hs) {
+		if hs.GetCommit() < l.hard.GetCommit() { // a snapshot has overtaken this call
+			hs = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: l.hard.Commit}
+		}
 		l.hard = hs
+	}
+	if err := l.wal.Save(hs, entries); err != nil {
+		return l.fail(fmt.Errorf("write log %s: %w", l.path, err))
 	}
 	return nil
 }
@@ -229,12 +223,19 @@ func (l *Log) saveSnapshot(s *raftpb.Snapshot) error {
 	if err := l.saveSnapshotFile(s); err != nil {
 		return err
 	}
-	if err := l.wal.SaveSnapshot(walRecordOf(s)); err != nil {
+	at := walRecordOf(s)
+	if err := l.wal.SaveSnapshot(at); err != nil {
 		return err
 	}
-	l.syncNext.Store(true)
-	l.newest.Store(max(l.newest.Load(), s.GetMetadata().GetIndex()))
-	return nil
+	l.saving.Lock()
+	defer l.saving.Unlock()
+	l.newest.Store(max(l.newest.Load(), at.GetIndex()))
+	// The WAL counts a snapshot only if the commit index has reached it, and does not sync a mere commit index.
+	l.hard = advanceHardState(l.hard, at)
+	if err := l.wal.Save(l.hard, nil); err != nil {
+		return err
+	}
+	return l.wal.Sync()
 }
 
 func (l *Log) saveSnapshotFile(s *raftpb.Snapshot) error {
@@ -316,16 +317,15 @@ func (l *Log) closeWAL() error {
 // kernel's cache may hold data that never reached the disk. The failed log also still
 // locks the old file, and must not flush to the copy.
 func (l *Log) copyLastSegment() error {
-	dir, err := l.root.OpenRoot("wal")
+	segments, err := l.segments()
+	if err != nil || len(segments) == 0 {
+		return err
+	}
+	dir, err := l.root.OpenRoot(walName)
 	if err != nil {
 		return err
 	}
-	names, err := l.names(dir)
-	names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, ".wal") })
-	if err != nil || len(names) == 0 {
-		return errors.Join(err, dir.Close())
-	}
-	return errors.Join(copyFile(dir, slices.Max(names)), durable.SyncDir(dir), dir.Close())
+	return errors.Join(copyFile(dir, segments[len(segments)-1].name), durable.SyncDir(dir), dir.Close())
 }
 
 func copyFile(dir *os.Root, name string) error {

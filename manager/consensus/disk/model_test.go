@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/internal/testenv"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -26,6 +29,7 @@ type modelledLog struct {
 	term     uint64
 	commit   uint64
 	snapshot *raftpb.Snapshot
+	large    bool // each write fills a segment
 }
 
 func newModelledLog(t *testing.T) *modelledLog {
@@ -45,7 +49,11 @@ func (m *modelledLog) write(from, n uint64) {
 		m.term++
 	}
 	m.terms = append(m.terms[:from], slices.Repeat([]uint64{m.term}, int(n))...)
-	mustSave(m.t, m.log, hard(m.term, m.commit), entries(m.term, from, m.last()))
+	written := entries(m.term, from, m.last())
+	if m.large {
+		written[0].Data = make([]byte, wal.SegmentSizeBytes*5/4)
+	}
+	mustSave(m.t, m.log, hard(m.term, m.commit), written)
 }
 
 func (m *modelledLog) commitTo(index uint64) {
@@ -55,6 +63,7 @@ func (m *modelledLog) commitTo(index uint64) {
 
 func (m *modelledLog) takeSnapshot(index uint64) {
 	m.snapshot = snapshotAt(m.t, m.log, m.terms[index], index, 100)
+	m.commit = max(m.commit, index)
 	m.must(m.log.Release(0))
 }
 
@@ -74,6 +83,7 @@ func (m *modelledLog) install(index uint64, interrupted bool) {
 		m.snapshot, m.commit = s, index
 		return
 	}
+	m.must(m.log.wal.Sync()) // a failed log can lose a mere commit index
 	errFull := errors.New("no space")
 	m.log.testHook = func(string) error { return errFull }
 	if err := m.log.Install(s); !errors.Is(err, errFull) {
@@ -93,9 +103,9 @@ func (m *modelledLog) reopen() {
 	for _, e := range st.Entries {
 		terms = append(terms, e.GetTerm())
 	}
-	if first := st.Snapshot.GetMetadata().GetIndex() + 1; first != m.first() || !slices.Equal(terms, m.terms[first:]) || st.HardState.GetCommit() != m.commit {
-		m.t.Fatalf("from entry %d on, the log has the terms %v and commit %d; want %d, %v and %d",
-			first, terms, st.HardState.GetCommit(), m.first(), m.terms[m.first():], m.commit)
+	if first := st.Snapshot.GetMetadata().GetIndex() + 1; first != m.first() || !slices.Equal(terms, m.terms[first:]) || !proto.Equal(st.HardState, hard(m.term, m.commit)) {
+		m.t.Fatalf("from entry %d on, the log has the terms %v and %v; want %d, %v and %v",
+			first, terms, st.HardState, m.first(), m.terms[m.first():], hard(m.term, m.commit))
 	}
 }
 
@@ -108,6 +118,7 @@ func (m *modelledLog) must(err error) {
 
 // randomStep does one thing that a member can do in this state, and returns its name.
 func (m *modelledLog) randomStep(r *rand.Rand) string {
+	m.large = r.IntN(3) == 0
 	switch kind := r.IntN(10); {
 	case kind < 2 && m.commit < m.last():
 		m.write(m.commit+1+r.Uint64N(m.last()-m.commit), 1+r.Uint64N(2))
@@ -115,8 +126,8 @@ func (m *modelledLog) randomStep(r *rand.Rand) string {
 	case kind < 5 && m.commit < m.last():
 		m.commitTo(min(m.last(), m.commit+1+r.Uint64N(4)))
 		return "commit"
-	case kind < 7 && m.commit >= m.first():
-		m.takeSnapshot(m.commit)
+	case kind < 7 && m.last() >= m.first(): // also of entries whose commit is not saved yet
+		m.takeSnapshot(m.first() + r.Uint64N(m.last()-m.first()+1))
 		return "snapshot"
 	case kind == 7 && m.snapshot != nil:
 		m.rewrite()
@@ -167,20 +178,62 @@ func TestACommitThatIsSavedAfterARewriteKeepsItsSnapshotValid(t *testing.T) {
 	m.write(1, 10)
 	m.takeSnapshot(10)
 	m.rewrite()
-	m.commitTo(9)
-	m.commit = 10
+	mustSave(t, m.log, hard(1, 9), nil)
 	m.reopen()
 }
 
-func TestTheSnapshotsOfInterruptedInstallsDisplaceNoOther(t *testing.T) {
+func TestThePreviousSnapshotOutlastsThoseOfInterruptedInstalls(t *testing.T) {
 	t.Parallel()
 	m := newModelledLog(t)
-	m.write(1, 10)
-	m.commitTo(10)
+	m.write(1, 20)
 	m.takeSnapshot(5)
 	m.rewrite()
-	m.install(100, true)
-	m.install(200, true)
+	previous := m.snapshot
+	for _, index := range []uint64{25, 100, 200} {
+		m.install(index, true)
+	}
+	m.write(21, 10)
+	m.takeSnapshot(30)
+	m.reopen()
+	m.must(os.WriteFile(filepath.Join(m.dir, "snap", StateName(1, 30)), []byte("damaged"), 0o600))
+	m.snapshot = previous
+	m.reopen()
+}
+
+func TestAReleaseLeavesNoGapBetweenSegments(t *testing.T) {
+	t.Parallel()
+	m := newModelledLog(t)
+	m.large = true
+	m.write(1, 20)
+	m.write(5, 2)
+	m.write(7, 2)
+	m.write(9, 4)
 	m.takeSnapshot(10)
+	m.reopen()
+}
+
+func TestARewriteKeepsAVoteFromAnEarlierSegment(t *testing.T) {
+	t.Parallel()
+	m := newModelledLog(t)
+	m.write(1, 4)
+	m.reopen() // the WAL now begins a segment without the hard state
+	large := entries(1, 5, 5)
+	large[0].Data = make([]byte, wal.SegmentSizeBytes*5/4)
+	mustSave(t, m.log, nil, large)
+	mustSave(t, m.log, nil, entries(1, 6, 7))
+	m.terms = append(m.terms, 1, 1, 1)
+	m.takeSnapshot(7)
+	m.rewrite()
+	m.reopen()
+}
+
+func TestAnotherFileBesideTheSegmentsIsIgnored(t *testing.T) {
+	t.Parallel()
+	m := newModelledLog(t)
+	m.write(1, 5)
+	data, err := os.ReadFile(filepath.Join(m.dir, "wal", "0000000000000000-0000000000000000.wal"))
+	m.must(errors.Join(err, os.WriteFile(filepath.Join(m.dir, "wal", "backup.wal"), data, 0o600)))
+	m.takeSnapshot(5)
+	m.write(6, 3)
 	m.reopen()
 }

@@ -3,18 +3,13 @@ package disk
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/containerd/errdefs"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
-	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
@@ -67,43 +62,6 @@ func (l *Log) readAll(w *wal.WAL, at *walpb.Snapshot) (meta []byte, hs *raftpb.H
 		return err
 	})
 	return meta, hs, entries, err
-}
-
-// lastWrittenIndex returns the index of the last entry record of the WAL, or 0.
-func (l *Log) lastWrittenIndex() (uint64, error) {
-	files, err := os.ReadDir(l.walDir())
-	if err != nil {
-		return 0, err
-	}
-	for _, f := range slices.Backward(files) {
-		if strings.HasSuffix(f.Name(), ".wal") {
-			if last, err := l.lastIndexOfSegment(f.Name()); last > 0 || err != nil {
-				return last, err
-			}
-		}
-	}
-	return 0, nil
-}
-
-func (l *Log) lastIndexOfSegment(name string) (last uint64, err error) {
-	f, err := l.root.Open(filepath.Join(walName, name))
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close() // it was only read
-	decoder, record := wal.NewDecoder(fileutil.NewFileReader(f)), &walpb.Record{}
-	for err = decoder.Decode(record); err == nil; err = decoder.Decode(record) {
-		switch record.GetType() {
-		case wal.CrcType:
-			decoder.UpdateCRC(record.GetCrc())
-		case wal.EntryType:
-			last = wal.MustUnmarshalEntry(record.GetData()).GetIndex()
-		}
-	}
-	if !errors.Is(err, io.EOF) {
-		return 0, fmt.Errorf("segment %s: %w", name, err)
-	}
-	return last, nil
 }
 
 // recoverDecode turns a panic of read into an error. etcd's WAL panics if a record has a valid

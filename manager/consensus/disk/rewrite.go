@@ -68,14 +68,13 @@ func (l *Log) Install(s *raftpb.Snapshot) error {
 		err = errors.Join(l.removeTemporaryWAL(), l.saveSnapshotFile(s), l.runTestHook("saved"))
 	}
 	if err == nil {
-		err = l.buildWAL(at, l.meta, l.hard, nil)
+		err = l.buildWAL(at, nil)
 	}
 	if err == nil {
 		err = l.exchangeWAL(at)
 	}
 	if err == nil {
 		l.hard = advanceHardState(l.hard, at)
-		l.syncNext.Store(false)
 		l.newest.Store(at.GetIndex())
 		err = errors.Join(l.removeTemporaryWAL(), l.runTestHook("swept"))
 	}
@@ -95,21 +94,21 @@ func (l *Log) rebuildWAL(at *walpb.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	meta, hs, entries, err := l.readAll(old, at)
+	_, _, entries, err := l.readAll(old, at)
 	_ = old.Close() // a read-only WAL has nothing else to close after reading
 	if err != nil {
 		return err
 	}
-	return l.buildWAL(at, meta, hs, entries)
+	return l.buildWAL(at, entries)
 }
 
 // buildWAL creates wal.new, which starts at snapshot at. The caller must hold the gate.
-func (l *Log) buildWAL(at *walpb.Snapshot, meta []byte, hs *raftpb.HardState, entries []*raftpb.Entry) error {
-	next, err := wal.Create(zap.NewNop(), filepath.Join(l.path, newWAL), meta)
+func (l *Log) buildWAL(at *walpb.Snapshot, entries []*raftpb.Entry) error {
+	next, err := wal.Create(zap.NewNop(), filepath.Join(l.path, newWAL), l.meta)
 	if err != nil {
 		return err
 	}
-	err = errors.Join(l.runTestHook("created"), next.SaveSnapshot(at), next.Save(advanceHardState(hs, at), entries), next.Sync(), next.Close())
+	err = errors.Join(l.runTestHook("created"), next.SaveSnapshot(at), next.Save(advanceHardState(l.hard, at), entries), next.Sync(), next.Close())
 	return errors.Join(err, durable.SyncDir(l.root), l.runTestHook("built"))
 }
 

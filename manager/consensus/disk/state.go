@@ -132,18 +132,9 @@ func (l *Log) Release(old int) error {
 		return err
 	}
 	var snaps []string
-	indexes := map[string]uint64{}
 	for _, n := range names {
-		base, ok := strings.CutSuffix(n, ".snap")
-		if !ok {
-			continue
-		}
-		var term, index uint64
-		if _, err := fmt.Sscanf(base, "%016x-%016x", &term, &index); err != nil {
-			return fmt.Errorf("snapshot %s: %w", base, err)
-		}
-		if index <= l.newest.Load() { // an interrupted Install leaves a newer one, which the log does not use
-			snaps, indexes[base] = append(snaps, base), index
+		if base, ok := strings.CutSuffix(n, ".snap"); ok {
+			snaps = append(snaps, base)
 		}
 	}
 	slices.Sort(snaps)
@@ -158,31 +149,25 @@ func (l *Log) Release(old int) error {
 			err = errors.Join(err, l.snaps.Remove(n))
 		}
 	}
-	return errors.Join(err, l.releaseSegments(indexes[kept[max(0, len(kept)-keepSnapshots)]]))
+	var term, index uint64
+	previous := kept[max(0, len(kept)-keepSnapshots)]
+	if _, serr := fmt.Sscanf(previous, "%016x-%016x", &term, &index); serr != nil {
+		return errors.Join(err, fmt.Errorf("snapshot %s: %w", previous, serr))
+	}
+	return errors.Join(err, l.releaseSegments(index))
 }
 
-// releaseSegments removes the WAL segments that contain nothing after index.
-func (l *Log) releaseSegments(index uint64) error {
-	if err := l.wal.ReleaseLockTo(index); err != nil {
-		return err
-	}
-	dir, err := l.root.OpenRoot("wal")
-	if err != nil {
-		return err
-	}
-	names, err := l.names(dir)
-	slices.Sort(names)
-	var before []string // segments that begin at or before index
+// removeSnapshotsAfter removes the snapshots that are newer than the one from which the log was read: damaged
+// ones, and those of an interrupted Install. Release would keep them in place of those that the log can use.
+func (l *Log) removeSnapshotsAfter(index uint64) error {
+	names, err := l.names(l.snaps)
 	for _, n := range names {
-		var seq, first uint64
-		if _, serr := fmt.Sscanf(n, "%016x-%016x.wal", &seq, &first); serr == nil && strings.HasSuffix(n, ".wal") && first <= index {
-			before = append(before, n)
+		var term, at uint64
+		if _, serr := fmt.Sscanf(n, "%016x-%016x.snap", &term, &at); serr == nil && at > index {
+			err = errors.Join(err, l.snaps.Remove(n), durable.SyncDir(l.snaps))
 		}
 	}
-	for i := 0; i < len(before)-1; i++ { // the last of them contains index
-		err = errors.Join(err, dir.Remove(before[i]))
-	}
-	return errors.Join(err, dir.Close())
+	return err
 }
 
 func (l *Log) names(dir *os.Root) ([]string, error) {
