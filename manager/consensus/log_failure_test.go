@@ -398,15 +398,13 @@ func useSecondKey(t *testing.T, ring *sealed.Keyring) {
 func behindASnapshot(t *testing.T, test func(t *testing.T, follower Config, m *testMachine, stop func() error)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		peers, m := &network{runners: map[uint64]*Runner{}}, &testMachine{}
-		first, second := testConfig(t, &testMachine{}), testConfig(t, m)
-		first.Transport, second.Transport = &endpoint{network: peers, id: first.RaftID}, &endpoint{network: peers, id: second.RaftID}
+		m := &testMachine{}
+		_, first, second := twoMembers(t, m)
 		ring, err := sealed.KeyringFromProto(first.Ring.Proto())
-		second.Cluster, second.History, second.Ring = first.Cluster, first.History, ring
-		second.MissingKey = func(context.Context) error { return nil }
-		if err := errors.Join(err, Bootstrap(first, nil), JoinDir(second)); err != nil {
+		if err != nil {
 			t.Fatal(err)
 		}
+		second.Ring, second.MissingKey = ring, func(context.Context) error { return nil }
 		leader := mustOpen(t, first)
 		running(t, leader)
 		untilLeader(t, leader)

@@ -11,13 +11,8 @@ import (
 func TestASnapshotIsRestoredAlthoughNewerOnesHaveDisplacedItMeanwhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		peers, m := &network{runners: map[uint64]*Runner{}}, &testMachine{}
-		first, second := testConfig(t, &testMachine{}), testConfig(t, m)
-		first.Transport, second.Transport = &endpoint{network: peers, id: first.RaftID}, &endpoint{network: peers, id: second.RaftID}
-		second.Cluster, second.History, second.Ring = first.Cluster, first.History, first.Ring
-		if err := errors.Join(Bootstrap(first, nil), JoinDir(second)); err != nil {
-			t.Fatal(err)
-		}
+		m := &testMachine{}
+		peers, first, second := twoMembers(t, m)
 		leader, follower := mustOpen(t, first), mustOpen(t, second)
 		running(t, leader)
 		stop := running(t, follower)

@@ -92,7 +92,7 @@ func (m *modelledLog) install(index uint64, interrupted bool) {
 	m.reopen()
 }
 
-// reopen opens the log anew, and compares it with the model.
+// reopen opens the log again, and compares it with the model.
 func (m *modelledLog) reopen() {
 	m.t.Helper()
 	mustClose(m.t, m.log)
