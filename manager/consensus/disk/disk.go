@@ -63,14 +63,14 @@ type Log struct {
 
 	meta []byte // the metadata at the start of the log
 
-	// saving guards hard under the read lock of the gate, and orders the hard states in the WAL.
+	// saving guards hard under the read lock of the gate, and is held by writeWAL.
 	saving sync.Mutex
 	hard   *raftpb.HardState // the newest hard state
 
 	newest     atomic.Uint64 // index of the newest saved snapshot
 	receptions atomic.Uint64 // number of ReceiveState calls, for unique temporary names
 
-	testHook func(step string) error // set by tests; called after each step of Rewrite and Install
+	testHook func(step string) error // set by tests; called after each step of SaveSnapshot, Rewrite and Install
 
 	mu     sync.Mutex // guards failed; never held across I/O
 	failed error
@@ -187,18 +187,26 @@ func (l *Log) Save(hs *raftpb.HardState, entries []*raftpb.Entry) error {
 	}
 	l.gate.RLock()
 	defer l.gate.RUnlock()
+	return l.writeWAL(func(w *wal.WAL) error {
+		if !raft.IsEmptyHardState(hs) {
+			if hs.GetCommit() < l.hard.GetCommit() { // a snapshot has overtaken this call
+				hs = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: l.hard.Commit}
+			}
+			l.hard = hs
+		}
+		return w.Save(hs, entries)
+	})
+}
+
+// writeWAL runs one write at a time, and none after a failed one: the WAL would then store a wrong checksum, or panic.
+// The caller must hold the gate.
+func (l *Log) writeWAL(write func(*wal.WAL) error) error {
+	l.saving.Lock()
+	defer l.saving.Unlock()
 	if err := l.failure(); err != nil {
 		return err
 	}
-	l.saving.Lock()
-	defer l.saving.Unlock()
-	if !raft.IsEmptyHardState(hs) {
-		if hs.GetCommit() < l.hard.GetCommit() { // a snapshot has overtaken this call
-			hs = &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: l.hard.Commit}
-		}
-		l.hard = hs
-	}
-	if err := l.wal.Save(hs, entries); err != nil {
+	if err := write(l.wal); err != nil {
 		return l.fail(fmt.Errorf("write log %s: %w", l.path, err))
 	}
 	return nil
@@ -212,30 +220,23 @@ func (l *Log) SaveSnapshot(s *raftpb.Snapshot) error {
 	if err := l.failure(); err != nil {
 		return err
 	}
-	if err := l.saveSnapshot(s); err != nil {
-		return l.fail(fmt.Errorf("write snapshot %d of log %s: %w", s.GetMetadata().GetIndex(), l.path, err))
-	}
-	return nil
-}
-
-func (l *Log) saveSnapshot(s *raftpb.Snapshot) error {
-	// The file comes first, because the record in the WAL refers to it.
-	if err := l.saveSnapshotFile(s); err != nil {
-		return err
-	}
 	at := walRecordOf(s)
-	if err := l.wal.SaveSnapshot(at); err != nil {
-		return err
+	// The file comes first, because the record in the WAL refers to it.
+	if err := errors.Join(l.saveSnapshotFile(s), l.runTestHook("saved")); err != nil {
+		return l.fail(fmt.Errorf("write snapshot %d of log %s: %w", at.GetIndex(), l.path, err))
 	}
-	l.saving.Lock()
-	defer l.saving.Unlock()
-	l.newest.Store(max(l.newest.Load(), at.GetIndex()))
-	// The WAL counts a snapshot only if the commit index has reached it, and does not sync a mere commit index.
-	l.hard = advanceHardState(l.hard, at)
-	if err := l.wal.Save(l.hard, nil); err != nil {
-		return err
-	}
-	return l.wal.Sync()
+	return l.writeWAL(func(w *wal.WAL) error {
+		if err := w.SaveSnapshot(at); err != nil {
+			return err
+		}
+		l.newest.Store(max(l.newest.Load(), at.GetIndex()))
+		// The WAL counts a snapshot only if the commit index has reached it, and does not sync a mere commit index.
+		l.hard = advanceHardState(l.hard, at)
+		if err := w.Save(l.hard, nil); err != nil {
+			return err
+		}
+		return w.Sync()
+	})
 }
 
 func (l *Log) saveSnapshotFile(s *raftpb.Snapshot) error {

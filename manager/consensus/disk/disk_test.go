@@ -55,6 +55,16 @@ func mustSave(t testing.TB, l *Log, hs *raftpb.HardState, es []*raftpb.Entry) {
 // snapshotAt saves a snapshot with a state of size random bytes.
 func snapshotAt(t testing.TB, l *Log, term, index uint64, size int) *raftpb.Snapshot {
 	t.Helper()
+	s := unsavedSnapshot(t, l, term, index, size)
+	if err := l.SaveSnapshot(s); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// unsavedSnapshot writes only the state file.
+func unsavedSnapshot(t testing.TB, l *Log, term, index uint64, size int) *raftpb.Snapshot {
+	t.Helper()
 	state := make([]byte, size)
 	_, _ = rand.Read(state)
 	m := &logv1.Manifest{Format: 1, File: StateName(term, index)}
@@ -67,11 +77,7 @@ func snapshotAt(t testing.TB, l *Log, term, index uint64, size int) *raftpb.Snap
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &raftpb.Snapshot{Data: data, Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &raftpb.ConfState{Voters: []uint64{5}}}}
-	if err := l.SaveSnapshot(s); err != nil {
-		t.Fatal(err)
-	}
-	return s
+	return &raftpb.Snapshot{Data: data, Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &raftpb.ConfState{Voters: []uint64{5}}}}
 }
 
 func mustClose(t testing.TB, l *Log) {

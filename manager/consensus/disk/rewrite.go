@@ -26,8 +26,8 @@ const (
 // It removes everything older: previous entries, overwritten entries and other snapshots.
 //
 // A crash at any moment leaves the old log or the new one; the next Open removes the
-// other. Calls of Save wait. If Renew fails while it exchanges the two logs, every later
-// call fails. After any other error the Log stays usable.
+// other. Calls of Save wait. If Rewrite cannot sync the old log or exchange the two, every
+// later call fails. After any other error the Log stays usable.
 func (l *Log) Rewrite(s *raftpb.Snapshot) error {
 	l.gate.Lock()
 	defer l.gate.Unlock()
@@ -87,7 +87,7 @@ func (l *Log) Install(s *raftpb.Snapshot) error {
 // rebuildWAL creates wal.new with the content of the log from at on. The caller must hold
 // the gate.
 func (l *Log) rebuildWAL(at *walpb.Snapshot) error {
-	if err := errors.Join(l.removeTemporaryWAL(), l.wal.Sync()); err != nil {
+	if err := errors.Join(l.removeTemporaryWAL(), l.writeWAL((*wal.WAL).Sync)); err != nil {
 		return err
 	}
 	old, err := wal.OpenForRead(zap.NewNop(), l.walDir(), at)
