@@ -171,7 +171,7 @@ func (r *Runner) reopen(ctx context.Context) error {
 	}
 }
 
-// watchDisk periodically checks free space and writes the high-water mark.
+// watchDisk periodically checks the log and the free space, and writes the high-water mark.
 func (r *Runner) watchDisk(ctx context.Context) error {
 	ticker := time.NewTicker(diskCheckInterval)
 	defer ticker.Stop()
@@ -179,6 +179,9 @@ func (r *Runner) watchDisk(ctx context.Context) error {
 	var yielded time.Time
 	for {
 		if r.logErr.Load() == nil {
+			if d := r.disk.Load(); d.Failure() != nil { // in a snapshot or a rewrite; a failed append reopens the log
+				r.appends.put(appendWork{Append: &Append{}, epoch: d.epoch})
+			}
 			r.checkSpace(ctx)
 			if r.diskFull.Load() && time.Since(yielded) > transferInterval {
 				yielded = time.Now()

@@ -385,6 +385,30 @@ func TestARewriteAfterAFailedSnapshotNeedsNoNewEntry(t *testing.T) {
 	})
 }
 
+func TestAnIdleMemberReopensALogThatASnapshotHasFailed(t *testing.T) {
+	t.Parallel()
+	runInBubble(t, false, func(t *testing.T, r *Runner, _ faultyDisk, _ *testMachine) {
+		untilLeader(t, r)
+		propose(t, r, 1)
+		synctest.Wait()
+		const taken = "0000000000000001-00000000000000ff.snap"
+		if err := os.Mkdir(filepath.Join(r.cfg.Dir, dirName, "snap", taken), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		at := &raftpb.SnapshotMetadata{Term: new(uint64(1)), Index: new(uint64(0xff)), ConfState: &raftpb.ConfState{}}
+		if err := r.disk.Load().SaveSnapshot(&raftpb.Snapshot{Metadata: at}); err == nil {
+			t.Fatal("a snapshot has replaced a directory, want an error")
+		}
+		time.Sleep(2 * diskCheckInterval)
+		if r.Status().Failed == nil {
+			t.Error("the status does not show the failed log")
+		}
+		time.Sleep(3 * reopenInterval)
+		untilLeader(t, r)
+		propose(t, r, 1)
+	})
+}
+
 func useSecondKey(t *testing.T, ring *sealed.Keyring) {
 	t.Helper()
 	if err := ring.Add(2, sealed.NewSecret(bytes.Repeat([]byte{7}, sealed.KeyBytes))); err != nil {

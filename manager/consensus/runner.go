@@ -36,6 +36,7 @@ type logFile interface {
 	OpenState(*logv1.Manifest) (io.ReadSeekCloser, error)
 	Release(old int) error
 	Rewrite(*raftpb.Snapshot) error
+	Failure() error
 	SetMark(*logv1.HighWaterMark) error
 	Free() (uint64, error)
 	Close() error

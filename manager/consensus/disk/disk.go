@@ -76,8 +76,8 @@ type Log struct {
 	failed error
 }
 
-// failure returns the error after which this log must not be written, or nil.
-func (l *Log) failure() error {
+// Failure returns the error after which this log must not be written, or nil.
+func (l *Log) Failure() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failed
@@ -203,7 +203,7 @@ func (l *Log) Save(hs *raftpb.HardState, entries []*raftpb.Entry) error {
 func (l *Log) writeWAL(write func(*wal.WAL) error) error {
 	l.saving.Lock()
 	defer l.saving.Unlock()
-	if err := l.failure(); err != nil {
+	if err := l.Failure(); err != nil {
 		return err
 	}
 	if err := write(l.wal); err != nil {
@@ -217,7 +217,7 @@ func (l *Log) writeWAL(write func(*wal.WAL) error) error {
 func (l *Log) SaveSnapshot(s *raftpb.Snapshot) error {
 	l.gate.RLock()
 	defer l.gate.RUnlock()
-	if err := l.failure(); err != nil {
+	if err := l.Failure(); err != nil {
 		return err
 	}
 	at := walRecordOf(s)
@@ -295,7 +295,7 @@ func (l *Log) Close() error {
 
 // closeWAL closes the WAL and releases its locks. The caller must hold the gate.
 func (l *Log) closeWAL() error {
-	if l.failure() == nil {
+	if l.Failure() == nil {
 		err := l.wal.Close()
 		if err == nil {
 			return nil
@@ -307,10 +307,11 @@ func (l *Log) closeWAL() error {
 	}
 	// If its sync fails, wal.Close returns before it releases any lock. The lock of the
 	// last segment may remain, because copyLastSegment has replaced that file.
-	if err := l.wal.ReleaseLockTo(math.MaxUint64); err != nil {
-		return err
+	// ReleaseLockTo fails if a cut has left a temporary file, so one success is enough.
+	unreleased := l.wal.ReleaseLockTo(math.MaxUint64)
+	if err := l.wal.Close(); err != nil && unreleased != nil { // its last flush goes to the replaced or the temporary file
+		return errors.Join(unreleased, err)
 	}
-	_ = l.wal.Close() // its last flush goes to the replaced file
 	return nil
 }
 

@@ -31,7 +31,7 @@ const (
 func (l *Log) Rewrite(s *raftpb.Snapshot) error {
 	l.gate.Lock()
 	defer l.gate.Unlock()
-	if err := l.failure(); err != nil {
+	if err := l.Failure(); err != nil {
 		return err
 	}
 	at := walRecordOf(s)
@@ -59,7 +59,7 @@ func (l *Log) Rewrite(s *raftpb.Snapshot) error {
 func (l *Log) Install(s *raftpb.Snapshot) error {
 	l.gate.Lock()
 	defer l.gate.Unlock()
-	if err := l.failure(); err != nil {
+	if err := l.Failure(); err != nil {
 		return err
 	}
 	at := walRecordOf(s)

@@ -124,7 +124,7 @@ func (w *hashWriter) check(m *logv1.Manifest) error {
 func (l *Log) Release(old int) error {
 	l.gate.RLock()
 	defer l.gate.RUnlock()
-	if err := l.failure(); err != nil {
+	if err := l.Failure(); err != nil {
 		return err
 	}
 	names, err := l.names(l.snaps)
