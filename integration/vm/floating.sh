@@ -30,8 +30,9 @@ n=$b
 until_vm 'the candidate holds both addresses' "$holds_both"
 n=lan until_vm 'the port answers at both' "$both_answer"
 n=lan must 'ssh is refused at both' "$(get $ipv4:22); [ \$? = 7 ] && { $(get "[$ipv6]:22"); [ \$? = 7 ]; }"
-for command in "networkctl reconfigure $link" 'systemctl restart systemd-networkd' 'systemctl restart skep'; do
-	T=120 must "${command% \$*}" "$command && /lib/systemd/systemd-networkd-wait-online -i $link"
+# networkd removes the machine's own address for a moment, so the link is looked up first.
+for command in 'networkctl reconfigure $link' 'systemctl restart systemd-networkd' 'systemctl restart skep'; do
+	T=120 must "${command% \$*}" "link=$link && $command && /lib/systemd/systemd-networkd-wait-online -i \$link"
 	until_vm 'the addresses have stayed or returned' "$holds_both"
 	n=lan until_vm 'the port answers at both' "$both_answer"
 done
