@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,10 +14,10 @@ import (
 // MaxPlatforms limits the platforms of a service. The managers refuse more, and [Platforms] returns none instead.
 const MaxPlatforms = 64
 
-var platformPattern = regexp.MustCompile(`^[a-z0-9_-]{1,32}/[a-z0-9_-]{1,32}$`)
+var platformPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9_-]{1,32}/[a-z0-9_-]{1,32}$`) })
 
 // IsPlatform reports whether text has the form "OS/ARCHITECTURE", with up to 32 characters each.
-func IsPlatform(text string) bool { return platformPattern.MatchString(text) }
+func IsPlatform(text string) bool { return platformPattern().MatchString(text) }
 
 // Platforms returns the platforms of an image as a service stores them: sorted, with Go's names and without variants, which
 // nodes do not report. listed has the form "OS/ARCHITECTURE[/VARIANT]". If one of them has no architecture or cannot be

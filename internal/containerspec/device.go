@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -100,7 +101,7 @@ func isCDIPattern(pattern string) bool {
 const MaxGenericResources = 100
 
 // resourceKind matches the kind of a generic resource.
-var resourceKind = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_./-]{0,62}[a-zA-Z0-9])?$`)
+var resourceKind = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_./-]{0,62}[a-zA-Z0-9])?$`) })
 
 // ValidResourceKind reports whether kind can be the kind of a generic resource, such as "gpu".
-func ValidResourceKind(kind string) bool { return resourceKind.MatchString(kind) }
+func ValidResourceKind(kind string) bool { return resourceKind().MatchString(kind) }

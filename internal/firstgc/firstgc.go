@@ -1,8 +1,10 @@
 // Package firstgc delays the first garbage collection of the process, so that a short command ends without one.
 //
-// The initialisation of all libraries allocates about 7 MB, and Go collects from 4 MB. That would take a third of the time of
-// a command. Importing the package is enough: it needs few others, so Go initialises it before those libraries. A process
-// that stays calls [End].
+// The initialisation of all libraries allocates about 8 MB, and Go's first goal for the heap is 4 MB. A collection would take a
+// third of the time of a command. Importing the package is enough. A process that stays calls [End].
+//
+// Go initialises some packages before this one, and can begin to collect when they have allocated about 2.3 MB. So they build
+// large values on first use, such as a regular expression with a long counted repetition. GODEBUG=inittrace=1 lists them.
 //
 // The package does nothing if GOGC is set. After the first collection, Go's default applies again.
 package firstgc

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/sys/signal"
@@ -45,8 +46,8 @@ const (
 )
 
 var (
-	tokenName = regexp.MustCompile(`^[a-zA-Z0-9][\w.-]{0,62}$`)
-	audience  = regexp.MustCompile(`^[!-~]{1,255}$`)
+	tokenName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9][\w.-]{0,62}$`) })
+	audience  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[!-~]{1,255}$`) })
 )
 
 // Complete adds the faults of the identity of a template, and sorts its tokens. The caller must own t.
@@ -83,7 +84,7 @@ func completeTokens(f *faults.List, tokens []*modelv1.IdentityToken) {
 	SortTokens(tokens)
 	for n, t := range tokens {
 		what := fmt.Sprintf("identity: token %q", faults.Truncate(t.GetName()))
-		f.Check(tokenName.MatchString(t.GetName()), "%s: want a name of at most 63 letters, digits and . _ -", what)
+		f.Check(tokenName().MatchString(t.GetName()), "%s: want a name of at most 63 letters, digits and . _ -", what)
 		f.Check(n == 0 || tokens[n-1].GetName() != t.GetName(), "%s: given twice", what)
 		f.AddError(what, CheckAudience(t.GetAudience()))
 	}
@@ -96,7 +97,7 @@ func SortTokens(tokens []*modelv1.IdentityToken) {
 
 // CheckAudience returns an error unless a token can have this audience.
 func CheckAudience(names []string) error {
-	if len(names) == 0 || len(names) > maxAudiences || slices.ContainsFunc(names, func(name string) bool { return !audience.MatchString(name) }) {
+	if len(names) == 0 || len(names) > maxAudiences || slices.ContainsFunc(names, func(name string) bool { return !audience().MatchString(name) }) {
 		return fmt.Errorf("want 1 to %d audiences of at most 255 ASCII characters, without spaces", maxAudiences)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -30,7 +31,7 @@ var (
 	// validName leaves room for the suffixes of jobs and secrets.
 	validName = regexp.MustCompile(`^[a-zA-Z0-9][\w-]{0,38}$`)
 	// validKey accepts only what a shell passes unchanged to openssl, for a restore without Skep.
-	validKey = regexp.MustCompile(`^[!-~]{32,512}$`)
+	validKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[!-~]{32,512}$`) })
 )
 
 // maxKeyFile limits the bytes that are read of a key file.
@@ -94,7 +95,7 @@ func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err erro
 		return password, err
 	}
 	key := bytes.TrimSpace(text)
-	if !validKey.Match(key) {
+	if !validKey().Match(key) {
 		return password, iostreams.WithHint(iostreams.UsageError("--key-file %s: want one line of 32 to 512 characters without spaces", c.String("key-file")),
 			"for a new repository, create one with: openssl rand -hex 32")
 	}
