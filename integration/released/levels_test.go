@@ -16,6 +16,7 @@ import (
 func TestANewFieldOfAServiceDeclaresAFeatureLevel(t *testing.T) {
 	levels := map[string]uint32{
 		"5b875d3": featurelevel.First, "dafcc251": featurelevel.Second, "v0.1.0": featurelevel.Third, "v0.2.0": featurelevel.Fourth,
+		"v0.3.0": featurelevel.Fifth,
 	}
 	eachRelease(t, func(r release) {
 		level, known := levels[filepath.Base(r.dir)]

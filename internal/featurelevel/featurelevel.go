@@ -46,7 +46,7 @@ const (
 	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
 	// private users, trusted images, identities of services and the schedule for root rotations.
 	Fourth uint32 = 4
-	// Fifth is the level of version 0.3. docs/upgrade.md lists what it adds.
+	// Fifth is the level of version 0.3 (commit 6ba5c21e). docs/upgrade.md lists what it adds.
 	Fifth uint32 = 5
 )
 

@@ -34,6 +34,7 @@ var releases = []release{
 	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
 	{"v0.2.0", "e8840b5732944f214ba535acd4e87ef245df55f1", 4},
 	{"v0.2.1-0.20261230012749-dd07d7e4f3f2", "dd07d7e4f3f233697f6a2fbcbfbb06b8adac84b9", 4},
+	{"v0.3.0", "6ba5c21e3e285e63def4d19abd34f7717fa15b47", 5},
 }
 
 // isNewest reports whether r is the release from which most users upgrade. The tests of the others are long.

@@ -11,10 +11,19 @@ import (
 )
 
 // TestNodesOfBothVersionsAvoidADeadHostOfTheOther cuts the power of all managers, so that only the probes between the nodes can help.
+// It runs with the two newest releases.
 func TestNodesOfBothVersionsAvoidADeadHostOfTheOther(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	s := newSwarm(t, releases[len(releases)-1])
+	for _, r := range releases[len(releases)-2:] {
+		t.Run(r.commit[:8], func(t *testing.T) {
+			t.Parallel()
+			avoidDeadHosts(newSwarm(t, r))
+		})
+	}
+}
+
+func avoidDeadHosts(s *swarm) {
 	s.install(newVersion, "m1")
 	s.install(newVersion, "w1")
 	s.must(s.CreateWeb(s.Context(), "web", "--mode global --update-monitor 1s"))
