@@ -161,7 +161,7 @@ func Open(dir string, log *slog.Logger) (*Log, State, error) {
 	if err != nil {
 		return nil, State{}, err
 	}
-	if err := l.removeTemporaryWAL(); err != nil {
+	if err := errors.Join(l.removeTemporaryWAL(), l.removeUnusedSegments()); err != nil {
 		return nil, State{}, errors.Join(fmt.Errorf("open log %s: %w", dir, err), l.Close())
 	}
 	st, err := l.read(log)
@@ -177,6 +177,18 @@ func Open(dir string, log *slog.Logger) (*Log, State, error) {
 	l.hard = st.HardState
 	l.newest.Store(st.Snapshot.GetMetadata().GetIndex())
 	return l, st, nil
+}
+
+// removeUnusedSegments removes the files in which the WAL prepares its next segment. An interrupted cut leaves records there,
+// and the WAL would use the file again without truncating it.
+func (l *Log) removeUnusedSegments() (err error) {
+	for _, name := range []string{"0.tmp", "1.tmp"} {
+		path := filepath.Join(walName, name)
+		if info, statErr := l.root.Lstat(path); statErr == nil && info.Mode().IsRegular() {
+			err = errors.Join(err, l.root.Remove(path))
+		}
+	}
+	return err
 }
 
 // Save makes entries and hard state durable with one write and one sync. Either may be
