@@ -122,7 +122,7 @@ EOF
 	check_signature() {
 		[ -n "$keys" ] || die 'this script is from a release without a signature; use --unsigned if you trust it, or --key FILE'
 		has ssh-keygen || die 'the check of the signature needs ssh-keygen: install the package openssh-client or openssh'
-		get SHA256SUMS.sig $max_text '; use --unsigned if the release has no signature and you trust it'
+		get SHA256SUMS.sig $max_text '; copy it with the other files, or use --unsigned if the release has no signature and you trust it'
 		echo "$keys" | sed 's/^/release@skep /' >"$dir/signers"
 		answer=$(ssh-keygen -Y verify -f "$dir/signers" -I release@skep -n skep-release -s "$dir/SHA256SUMS.sig" <"$dir/SHA256SUMS" 2>&1) && return
 		case $answer in
@@ -181,7 +181,7 @@ EOF
 	check_version
 	say "getting Skep $version"
 	get_listed "$program.gz" $max_program
-	gzip -dc <"$dir/$program.gz" >"$dir/ctl" || die "cannot unpack the program in $dir: set TMPDIR to a directory with 150 MB free"
+	gzip -dc <"$dir/$program.gz" >"$dir/ctl" || die "cannot unpack the program in $dir: set TMPDIR to a directory with 200 MB free"
 	chmod 755 "$dir/ctl"
 	$sudo "$dir/ctl" install $no_start </dev/null
 }
