@@ -35,10 +35,14 @@ if [ ! -d "$libraries" ]; then
 	get_libraries || { echo 'release: no C libraries; if Debian has replaced a version, see "The C libraries" in docs/dev/release.md' >&2 && exit 1; }
 fi
 
+# Go's own build ID is a sum of all compiled packages, which can vary in bytes that the linker drops. That of ctl names the
+# commit, because macOS needs a UUID. The runtime has none: if its bytes change, an upgrade restarts containerd.
+runtime_flags='-s -w -buildid='
+
 # build_ctl SYSTEM PROCESSOR FILE
 build_ctl() {
 	local variable=github.com/skep-project/skep/internal/version
-	GOOS=$1 GOARCH=$2 GOFIPS140=$FIPS go build -buildvcs=true -ldflags "-s -w -X '$variable.ReleaseKey=$key'" -o "$3" ./cmd/ctl
+	GOOS=$1 GOARCH=$2 GOFIPS140=$FIPS go build -buildvcs=true -ldflags "-s -w -buildid=$(git rev-parse HEAD)-$1-$2 -X '$variable.ReleaseKey=$key'" -o "$3" ./cmd/ctl
 	grep -qF "$key" "$3" || { echo "release: the program lacks the key: the linker has not found $variable.ReleaseKey" >&2 && exit 1; }
 }
 
@@ -46,11 +50,11 @@ for arch in "${arches[@]}"; do
 	step "building for $arch"
 	bin=$work/$arch
 	build_ctl linux "$arch" "$bin/ctl"
-	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd
-	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS $SHIM_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags "$runtime_flags" -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/runtime -ldflags "$runtime_flags" -tags "$RUNTIME_TAGS $SHIM_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
-	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags '-s -w' -o "$bin/skep-verify" .
-	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/restic -ldflags '-s -w' -tags "$RESTIC_TAGS" -o "$bin/skep-restic" github.com/restic/restic/cmd/restic
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags "$runtime_flags" -o "$bin/skep-verify" .
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/restic -ldflags "$runtime_flags" -tags "$RESTIC_TAGS" -o "$bin/skep-restic" github.com/restic/restic/cmd/restic
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"
 	cat "$bin/ctl" "$bin/runtime.zip" | gzip -n >"$out/ctl_linux_$arch.gz"
 done
