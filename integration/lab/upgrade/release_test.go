@@ -37,8 +37,18 @@ var releases = []release{
 	{"v0.3.0", "6ba5c21e3e285e63def4d19abd34f7717fa15b47", 5},
 }
 
-// isNewest reports whether r is the release from which most users upgrade. The tests of the others are long.
-func (r release) isNewest() bool { return r == releases[len(releases)-1] }
+// recentReleases returns the last release of the previous feature level, and all later ones.
+func recentReleases() []release {
+	next := slices.IndexFunc(releases, release.hasLatestLevel)
+	if next < 0 {
+		next = len(releases)
+	}
+	return releases[next-1:]
+}
+
+// isLastOfPreviousLevel reports whether r is the newest release whose upgrade raises the feature level. The tests of the
+// others are long.
+func (r release) isLastOfPreviousLevel() bool { return r == recentReleases()[0] }
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }

@@ -11,11 +11,10 @@ import (
 )
 
 // TestNodesOfBothVersionsAvoidADeadHostOfTheOther cuts the power of all managers, so that only the probes between the nodes can help.
-// It runs with the two newest releases.
 func TestNodesOfBothVersionsAvoidADeadHostOfTheOther(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	for _, r := range releases[len(releases)-2:] {
+	for _, r := range recentReleases() {
 		t.Run(r.commit[:8], func(t *testing.T) {
 			t.Parallel()
 			avoidDeadHosts(newSwarm(t, r))

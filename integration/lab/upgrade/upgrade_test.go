@@ -22,7 +22,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
 		t.Run(r.commit[:8], func(t *testing.T) {
-			if !r.isNewest() {
+			if !r.isLastOfPreviousLevel() {
 				testenv.Long(t)
 			}
 			t.Parallel()
@@ -35,7 +35,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 // the time of the upgrades.
 func TestTheReleasedProgramsBuild(t *testing.T) {
 	for _, r := range releases {
-		if testenv.IsLong() || r.isNewest() {
+		if testenv.IsLong() || r.isLastOfPreviousLevel() {
 			r.programs(t)
 		}
 	}
