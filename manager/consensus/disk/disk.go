@@ -149,7 +149,8 @@ func open(dir string) (*Log, error) {
 }
 
 // Open opens the log in dir and reads it. It cuts off an incomplete last write. If
-// anything else is missing, it returns ErrRolledBack.
+// anything else is missing, it returns ErrRolledBack. It first removes temporary files, so
+// the caller must keep other users out of dir, as the lock of the state directory does.
 func Open(dir string, log *slog.Logger) (*Log, State, error) {
 	if !Exists(dir) {
 		return nil, State{}, fmt.Errorf("open log %s: no log there: %w", dir, errdefs.ErrNotFound)

@@ -8,26 +8,17 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A failed cut leaves the head of a segment in 0.tmp. The WAL uses that file again, and does not truncate it.
-func TestTheFileOfAFailedCutDoesNotDamageTheNextSegment(t *testing.T) {
+// A failed cut leaves the head of a segment in 0.tmp or 1.tmp. The WAL uses both files in turn, and does not truncate them.
+func TestTheFileOfAFailedCutDoesNotDamageALaterSegment(t *testing.T) {
 	t.Parallel()
-	state := func(term, vote uint64) *raftpb.HardState {
-		return &raftpb.HardState{Term: &term, Vote: &vote, Commit: new(uint64(5))}
-	}
-	const leader = 0xf123456789abcdef
-	for name, first := range map[string]struct {
-		hard    *raftpb.HardState
-		entries []*raftpb.Entry
-	}{
-		"an entry without a hard state": {entries: entries(1, 7, 7)},
-		"a new term without a vote":     {hard: state(2, 0)},
-		"a new term with a vote":        {hard: state(2, leader)},
-	} {
+	for earlierCuts, name := range []string{"0.tmp", "1.tmp"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir, l := create(t)
-			mustSave(t, l, state(1, leader), entries(1, 1, 5))
-			nextSegment := filepath.Join(dir, walName, "0000000000000001-0000000000000007.wal")
+			wal := filepath.Join(dir, walName)
+			hard := &raftpb.HardState{Term: new(uint64(1)), Vote: new(uint64(0xf123456789abcdef)), Commit: new(uint64(5))}
+			mustSave(t, l, hard, entries(1, 1, 5))
+			nextSegment := filepath.Join(wal, "0000000000000001-0000000000000007.wal")
 			if err := os.Mkdir(nextSegment, 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -38,11 +29,20 @@ func TestTheFileOfAFailedCutDoesNotDamageTheNextSegment(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustClose(t, l)
+			if err := os.Rename(filepath.Join(wal, "0.tmp"), filepath.Join(wal, name)); err != nil {
+				t.Fatal(err)
+			}
+
+			// Each entry cuts. Without a hard state, the new head is shorter than the one in the file.
 			l, _ = mustOpen(t, dir)
-			mustSave(t, l, first.hard, first.entries) // cuts, because the segment is still full
+			last := uint64(6)
+			for range earlierCuts + 1 {
+				last++
+				mustSave(t, l, nil, segmentFiller(last))
+			}
 			mustClose(t, l)
-			if _, st := mustOpen(t, dir); len(st.Entries) != 6+len(first.entries) {
-				t.Errorf("%d entries, want %d", len(st.Entries), 6+len(first.entries))
+			if _, st := mustOpen(t, dir); uint64(len(st.Entries)) != last {
+				t.Errorf("%d entries, want %d", len(st.Entries), last)
 			}
 		})
 	}
