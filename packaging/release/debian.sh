@@ -4,8 +4,8 @@
 
 GLIBC=2.36-9+deb12u15
 LIBSECCOMP=2.5.4-1+deb12u1
-# Only the headers are used.
-LINUX=6.1.196-1
+# Only the headers are used, so this is the version of the point release. The next security update would remove a newer one.
+LINUX=6.1.176-1
 
 # debian_open DIR ARCH reads the lists of packages for a processor into a new directory.
 debian_open() {
