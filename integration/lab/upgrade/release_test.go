@@ -46,9 +46,8 @@ func recentReleases() []release {
 	return releases[next-1:]
 }
 
-// isLastOfPreviousLevel reports whether r is the newest release whose upgrade raises the feature level. The tests of the
-// others are long.
-func (r release) isLastOfPreviousLevel() bool { return r == recentReleases()[0] }
+// isRecent reports whether r is one of [recentReleases]. The tests of the others are long.
+func (r release) isRecent() bool { return slices.Contains(recentReleases(), r) }
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }

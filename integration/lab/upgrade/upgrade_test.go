@@ -22,7 +22,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
 		t.Run(r.commit[:8], func(t *testing.T) {
-			if !r.isLastOfPreviousLevel() {
+			if !r.isRecent() {
 				testenv.Long(t)
 			}
 			t.Parallel()
@@ -35,7 +35,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 // the time of the upgrades.
 func TestTheReleasedProgramsBuild(t *testing.T) {
 	for _, r := range releases {
-		if testenv.IsLong() || r.isLastOfPreviousLevel() {
+		if testenv.IsLong() || r.isRecent() {
 			r.programs(t)
 		}
 	}
