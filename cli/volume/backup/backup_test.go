@@ -149,6 +149,20 @@ func TestOnlyARecentDownloadOfTheSameCommandOutlastsANewerBackup(t *testing.T) {
 	}
 }
 
+func TestAContinuedRestoreNamesTheBackupThatItPassesOver(t *testing.T) {
+	t.Parallel()
+	backups := []backupspec.Backup{{ID: "a1", Volumes: []string{"db"}}, {ID: "a2", Volumes: []string{"db"}}, {ID: "a3", Volumes: []string{"files"}}}
+	for _, tt := range []struct {
+		flag, chosen string
+		want         bool
+	}{{"", "a1", true}, {"", "a2", false}, {"a1", "a1", false}} {
+		r := restore{volumes: []string{"db"}, backupFlag: tt.flag, backup: backupspec.Backup{ID: tt.chosen}}
+		if newer, found := r.newerBackup(backups); found != tt.want || found && newer.ID != "a2" {
+			t.Errorf("%+v: got %q, %t", tt, newer.ID, found)
+		}
+	}
+}
+
 func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
 	t.Parallel()
 	r := repository{access: templateLike(nil)}

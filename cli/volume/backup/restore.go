@@ -95,6 +95,10 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if r.backup, err = choose(backups, r.volumes, r.wantedBackup(r.api.Streams().Now())); err != nil {
 		return err
 	}
+	if newer, found := r.newerBackup(backups); found {
+		r.api.Streams().Warn("this continues an unfinished restore, but there is a newer backup, of " + r.timeOf(newer) +
+			"; to restore that one, add --backup " + shortID(newer))
+	}
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
@@ -103,6 +107,12 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 		return err
 	}
 	return r.replace(ctx, d)
+}
+
+// newerBackup returns the latest backup, if the command asks for it and an unfinished restore has kept an older one.
+func (r *restore) newerBackup(backups []backupspec.Backup) (backupspec.Backup, bool) {
+	asked, err := choose(backups, r.volumes, r.backupFlag)
+	return asked, err == nil && asked.ID != r.backup.ID
 }
 
 // confirm shows the backup, and asks unless the volume gets a new name.

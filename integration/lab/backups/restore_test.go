@@ -54,7 +54,8 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.check(s.Hosts["dev01"].FillDisk(420 << 20))
 	s.refused("ctl volume restore --as drill db", "disk")
 	s.check(s.Hosts["dev01"].EmptyDisk())
-	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "Continuing", "second")
+	s.do("ctl volume backup create db")
+	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "there is a newer backup", "Continuing", "second")
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
