@@ -124,41 +124,25 @@ func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
 	}
 }
 
-func TestOnlyARecentDownloadOfTheSameCommandOutlastsANewerBackup(t *testing.T) {
+func TestARestoreNamesTheDownloadThatAnIDWouldContinue(t *testing.T) {
 	t.Parallel()
-	begun, now := strings.Repeat("a", 64), time.Unix(1e9, 0)
-	for _, tt := range []struct {
-		firstFlag, nextFlag string
-		endedAt             int64
-		want                string
+	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64)}, backupspec.Backup{ID: strings.Repeat("b", 64)}
+	first := restore{repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"}, node: &modelv1.Node{Id: id.New().Bytes()}, backup: older}
+	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
+	for name, tt := range map[string]struct {
+		node    *modelv1.Node
+		backups []backupspec.Backup
+		want    string
 	}{
-		{"", "", 0, begun},
-		{"", "", now.Add(-time.Minute).UnixNano(), begun},
-		{"", "", now.Add(-latestLifetime).UnixNano(), ""},
-		{"aa", "", 0, ""},
-		{"", "bb", 0, "bb"},
+		"the same":       {first.node, []backupspec.Backup{older}, ""},
+		"newer backup":   {first.node, []backupspec.Backup{older, newer}, older.ID},
+		"expired backup": {first.node, []backupspec.Backup{newer}, ""},
+		"other node":     {&modelv1.Node{Id: id.New().Bytes()}, []backupspec.Backup{older, newer}, ""},
 	} {
-		r := restore{repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"}, backupFlag: tt.firstFlag}
-		r.node, r.backup.ID = &modelv1.Node{Id: id.New().Bytes()}, begun
-		d := r.newDownload()
-		job := &modelv1.Service{Spec: r.downloadSpec(), Job: &modelv1.JobStatus{Runs: []*modelv1.JobRun{{EndedAt: tt.endedAt}}}}
-		r.jobs, r.backupFlag = []*controlv1.ServiceView{{Service: job, Template: r.downloadTemplate(d)}}, tt.nextFlag
-		if got := r.wantedBackup(now); got != tt.want {
-			t.Errorf("%+v: got %q", tt, got)
-		}
-	}
-}
-
-func TestAContinuedRestoreNamesTheBackupThatItPassesOver(t *testing.T) {
-	t.Parallel()
-	backups := []backupspec.Backup{{ID: "a1", Volumes: []string{"db"}}, {ID: "a2", Volumes: []string{"db"}}, {ID: "a3", Volumes: []string{"files"}}}
-	for _, tt := range []struct {
-		flag, chosen string
-		want         bool
-	}{{"", "a1", true}, {"", "a2", false}, {"a1", "a1", false}} {
-		r := restore{volumes: []string{"db"}, backupFlag: tt.flag, backup: backupspec.Backup{ID: tt.chosen}}
-		if newer, found := r.newerBackup(backups); found != tt.want || found && newer.ID != "a2" {
-			t.Errorf("%+v: got %q, %t", tt, newer.ID, found)
+		r := first
+		r.node, r.backup = tt.node, tt.backups[len(tt.backups)-1]
+		if got, found := r.unfinishedBackup(tt.backups); got.ID != tt.want || found != (tt.want != "") {
+			t.Errorf("%s: got %q, %t; want %q", name, got.ID, found, tt.want)
 		}
 	}
 }

@@ -7,14 +7,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,13 +29,6 @@ type download struct {
 	sources map[string]string
 }
 
-const (
-	// latestLabel marks the download of a command without --backup.
-	latestLabel = "restores-latest"
-	// latestLifetime is the time after the end of such a download from which the same command means a newer backup.
-	latestLifetime = time.Hour
-)
-
 // jobName depends only on the volumes, so that they have one download at a time.
 func (r *restore) jobName() string {
 	names := strings.Join(slices.Sorted(slices.Values(r.volumes)), " ") + "/" + r.as
@@ -47,17 +38,15 @@ func (r *restore) jobName() string {
 // earlierJob returns the download that an earlier command has left for the volumes, or nil.
 func (r *restore) earlierJob() *controlv1.ServiceView { return r.jobNamed(r.jobName()) }
 
-// wantedBackup returns the beginning of an id, or "" for the latest backup. A repeated command keeps its backup, also if a
-// scheduled run has added one meanwhile.
-func (r *restore) wantedBackup(now time.Time) string {
+// unfinishedBackup returns the backup of an earlier download that --backup would continue, if r has chosen another one.
+func (r *restore) unfinishedBackup(backups []backupspec.Backup) (backupspec.Backup, bool) {
 	job := r.earlierJob()
-	ended := servicemode.LastRun(job.GetService()).GetEndedAt()
-	recent := ended == 0 || now.Sub(time.Unix(0, ended)) < latestLifetime
-	sameCommand := r.backupFlag == "" && r.hasSameNode(job) && job.GetService().GetSpec().GetLabels()[latestLabel] == "true"
-	if task := backupspec.TaskOf(job.GetTemplate()); sameCommand && recent && task.Repository == r.location {
-		return task.Backup
+	begun := backupspec.TaskOf(job.GetTemplate()).Backup
+	i := slices.IndexFunc(backups, func(b backupspec.Backup) bool { return b.ID == begun })
+	if i < 0 || begun == r.backup.ID || !r.hasSameNode(job) {
+		return backupspec.Backup{}, false
 	}
-	return r.backupFlag
+	return backups[i], true
 }
 
 func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
@@ -77,9 +66,8 @@ func (r *restore) continues(job *controlv1.ServiceView) bool {
 	return backupspec.TaskOf(job.GetTemplate()).Backup == r.backup.ID && r.hasSameNode(job)
 }
 
-// download returns the new volumes when they are complete. It trusts no earlier run: a new one keeps the files that are right,
-// and verifies them.
-func (r *restore) download(ctx context.Context) (d download, err error) {
+// startDownload starts a run of the job. It trusts no earlier run: a new one keeps the files that are right, and verifies them.
+func (r *restore) startDownload(ctx context.Context) (d download, err error) {
 	earlier := r.earlierJob()
 	resumable, err := r.isResumable(ctx, earlier)
 	if err != nil {
@@ -90,20 +78,15 @@ func (r *restore) download(ctx context.Context) (d download, err error) {
 		r.api.Streams().Info("Continuing with job %s.", nameOf(earlier))
 		err = r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
 			t := r.downloadTemplate(d)
-			v.Service.Spec, v.Template.Secrets, v.Template.Container.Args = r.downloadSpec(), t.GetSecrets(), t.GetContainer().GetArgs()
+			v.Service.Spec, v.Template.Secrets, v.Template.Container.Args = jobSpec(r.jobName()), t.GetSecrets(), t.GetContainer().GetArgs()
 		})
 	} else {
 		if earlier != nil {
 			r.discard(ctx, earlier)
 		}
 		d = r.newDownload()
-		d.job, _, err = r.createJob(ctx, r.downloadSpec(), r.downloadTemplate(d)) // it would warn that the lost node does not answer
+		d.job, _, err = r.createJob(ctx, jobSpec(r.jobName()), r.downloadTemplate(d)) // it would warn that the lost node does not answer
 	}
-	if err != nil {
-		return d, err
-	}
-	_, err = r.awaitRun(ctx, d.job, "restore "+strings.Join(r.volumes, ", "))
-	r.api.Waiting("job %s; the same command continues the restore, and another --to begins it again", r.jobName())
 	return d, err
 }
 
@@ -123,12 +106,6 @@ func (r *restore) isResumable(ctx context.Context, job *controlv1.ServiceView) (
 		}
 	}
 	return true, nil
-}
-
-func (r *restore) downloadSpec() *modelv1.ServiceSpec {
-	spec := jobSpec(r.jobName())
-	spec.Labels = map[string]string{latestLabel: strconv.FormatBool(r.backupFlag == "")}
-	return spec
 }
 
 func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {

@@ -44,7 +44,7 @@ func RestoreCommand(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			defer repo.close(ctx)
-			r := restore{repository: repo, volumes: c.Args().Slice(), as: c.String("as"), backupFlag: c.String("backup"), hostsOff: c.StringSlice("host-is-off")}
+			r := restore{repository: repo, volumes: c.Args().Slice(), as: c.String("as"), hostsOff: c.StringSlice("host-is-off")}
 			return r.run(ctx, c)
 		}),
 	}
@@ -70,13 +70,11 @@ func checkRestoreFlags(c *cli.Context) error {
 type restore struct {
 	*repository
 	// volumes are the names in the backup. as is the new name of the only one, or "".
-	volumes []string
-	as      string
-	// backupFlag is the beginning of an id, or "" for the latest backup.
-	backupFlag string
-	hostsOff   []string
-	node       *modelv1.Node
-	backup     backupspec.Backup
+	volumes  []string
+	as       string
+	hostsOff []string
+	node     *modelv1.Node
+	backup   backupspec.Backup
 }
 
 func (r *restore) run(ctx context.Context, c *cli.Context) error {
@@ -92,27 +90,29 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.backup, err = choose(backups, r.volumes, r.wantedBackup(r.api.Streams().Now())); err != nil {
+	if r.backup, err = choose(backups, r.volumes, c.String("backup")); err != nil {
 		return err
 	}
-	if newer, found := r.newerBackup(backups); found {
-		r.api.Streams().Warn("this continues an unfinished restore, but there is a newer backup, of " + r.timeOf(newer) +
-			"; to restore that one, add --backup " + shortID(newer))
+	s := r.api.Streams()
+	if b, found := r.unfinishedBackup(backups); found {
+		s.Warn("this discards the unfinished restore of the backup of " + r.timeOf(b) + "; to continue that one instead, use --backup " + shortID(b))
 	}
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
-	d, err := r.download(ctx)
+	d, err := r.startDownload(ctx)
 	if err != nil {
 		return err
 	}
-	return r.replace(ctx, d)
-}
-
-// newerBackup returns the latest backup, if the command asks for it and an unfinished restore has kept an older one.
-func (r *restore) newerBackup(backups []backupspec.Backup) (backupspec.Backup, bool) {
-	asked, err := choose(backups, r.volumes, r.backupFlag)
-	return asked, err == nil && asked.ID != r.backup.ID
+	if err := r.finish(ctx, d); err != nil {
+		s.Info("To continue the restore, repeat the command with --backup %s. To give it up: ctl service rm %s; ctl volume rm %s",
+			shortID(r.backup), r.jobName(), strings.Join(slices.Sorted(maps.Values(d.sources)), " "))
+		return err
+	}
+	if latest, _ := choose(backups, r.volumes, ""); r.as == "" && latest.ID != r.backup.ID {
+		s.Warn("the next restore would take a newer backup; to make this data the latest one: ctl volume backup create " + strings.Join(latest.Volumes, " "))
+	}
+	return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(check.GetSources())), "\n"))
 }
 
 // confirm shows the backup, and asks unless the volume gets a new name.
@@ -230,16 +230,17 @@ func (r *restore) replacement(d download) *controlv1.ReplaceVolumesRequest {
 	return req
 }
 
-// replace gives the downloaded volumes their names. The job stays until then, so that the next command finds them.
-func (r *restore) replace(ctx context.Context, d download) error {
+// finish waits for the download, and gives its volumes their names. The job stays until then, so that the next command finds them.
+func (r *restore) finish(ctx context.Context, d download) error {
+	if _, err := r.awaitRun(ctx, d.job, "restore "+strings.Join(r.volumes, ", ")); err != nil {
+		return err
+	}
 	s, req := r.api.Streams(), r.replacement(d)
-	r.api.Waiting("the volumes to be replaced; the same command continues")
+	r.api.Waiting("the volumes to be replaced")
 	for awaited := ""; ; {
 		resp, err := conn.Change(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, req)
 		switch {
 		case err != nil:
-			s.Info("The download stays for the same command. To give up the restore: ctl service rm %s; ctl volume rm %s",
-				r.jobName(), strings.Join(slices.Sorted(maps.Values(d.sources)), " "))
 			return err
 		case resp.GetAwaited() == "":
 			r.removeJob(ctx, d.job)
@@ -247,7 +248,7 @@ func (r *restore) replace(ctx context.Context, d download) error {
 			for _, kept := range resp.GetKept() {
 				s.Info("The former data stays as %s.", kept)
 			}
-			return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(req.GetSources())), "\n"))
+			return nil
 		case resp.GetAwaited() != awaited:
 			awaited = resp.GetAwaited()
 			s.Info("Waiting for %s.", awaited)

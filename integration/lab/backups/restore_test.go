@@ -46,16 +46,21 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	first := s.do("ctl volume backup ls -q db")
 	s.write("second")
 	s.do("ctl volume backup create db")
+	second := s.do("ctl volume backup ls -q db | tail -1")
 	s.write("third")
 	s.refused("ctl volume restore --force db", "ctl service scale db=0")
 	s.refused("ctl volume restore --as db db", "already")
 	s.refused("openssl rand -hex 32 | ctl volume restore --as drill --login s3 --key-file - --repository "+s.store.REST+" db", "key")
 
 	s.check(s.Hosts["dev01"].FillDisk(420 << 20))
-	s.refused("ctl volume restore --as drill db", "disk")
+	for _, name := range []string{"drill", "older", "newer"} {
+		s.refused("ctl volume restore --as "+name+" db", "disk", "--backup "+second)
+	}
 	s.check(s.Hosts["dev01"].EmptyDisk())
+	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "Continuing", "\nsecond")
 	s.do("ctl volume backup create db")
-	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "there is a newer backup", "Continuing", "second")
+	s.do("ctl volume restore --as older --backup "+second+" db; cat /var/lib/skep/volumes/older/_data/note", "Continuing", "\nsecond")
+	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "--backup "+second, "Removing the earlier job", "third")
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
@@ -63,8 +68,8 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.Until(s.manager, "ctl volume ls", "db_restore")
 	s.do("ctl service scale -d $(ctl service ls -q -f name=db_restore)=0") // its run completes without the files
 	s.do("cat /var/lib/skep/volumes/db/_data/note", "third")
-	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") {
-		t.Errorf("the repeated command printed %q, want it to continue", out)
+	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") || !strings.Contains(out, "a newer backup") {
+		t.Errorf("the repeated command printed %q, want it to continue, and to warn of the newer backups", out)
 	}
 	s.awaitNote("dev01", "first")
 	s.do("cat /var/lib/skep/volumes/db-before-*/_data/note", "third")
@@ -73,7 +78,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("ctl volume restore --as gone db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
 	s.Until(s.manager, "ctl service ls | grep db_restore", "1/1 completed")
 	s.do("ctl volume unpin $(ctl volume ls -q | grep gone_restore)")
-	s.do("ctl volume restore --as gone db", "Removing the earlier job")
+	s.do("ctl volume restore --as gone db; cat /var/lib/skep/volumes/gone/_data/note", "Removing the earlier job", "first")
 
 	_, err := s.store.Shell(s.Ctx, "for f in $(find "+lab.StoreDir+"/db/data -size +1M); do echo damage | dd of=$f bs=1 seek=999 conv=notrunc; done")
 	s.check(err)
