@@ -19,6 +19,7 @@ var (
 	errLogin        = &failure{"the store refuses the login", "check the secret of --login, and its rights at the store"}
 	errKey          = &failure{"wrong key: it does not open the repository", "use the --key-file and the name with which the repository was created"}
 	errNoRepository = &failure{"the repository does not exist", `check --repository and the name; only "ctl volume backup create" creates a repository`}
+	errBucketName   = &failure{"the name of the bucket is invalid", "check --repository: want s3:HOST/BUCKET"}
 	errNoBackup     = &failure{"the repository has no such backup", `"ctl volume backup ls" lists the backups`}
 	errUnreachable  = &failure{"the store is unreachable", "check the address in --repository, that the store runs, and that containers of the node can connect to it"}
 	errStore        = &failure{"the store keeps failing", "check the log of the store, and its free space"}
@@ -52,6 +53,7 @@ var symptoms = []struct {
 	{errLogin, regexp.MustCompile(`(?i)response \(40[13]\)|: 40[13]\b|response 40[13]|access denied|access key id|signature we calculated|authorization failed|token has expired`)},
 	{errCertificate, regexp.MustCompile(`x509: `)},
 	{errNoRepository, regexp.MustCompile(`specified bucket does not exist`)},
+	{errBucketName, regexp.MustCompile(`Bucket name (cannot be|contains invalid)`)},
 	{errUnreachable, regexp.MustCompile(`(dial|read|write) tcp|request timeout|handshake timeout|response \(50[234]\)|HTTP response to HTTPS client|": EOF`)},
 	{errDamaged, regexp.MustCompile(`(is|be) damaged|contains \d* ?errors|ciphertext verification|invalid data returned|wrong data returned|> does not exist|specified key does not exist|` +
 		`not found in (repository|index)|[Uu]nknown blob|partial out of bounds read|response \(416\)|config file has zero size`)},

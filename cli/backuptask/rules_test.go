@@ -83,6 +83,7 @@ func TestErrorsThatWillNotPassEndACall(t *testing.T) {
 		{[]string{refused, "Save(<data/1>) operation successful after 1 retries", refused}, nil},
 		{[]string{retry + "500", retry + "500", retry + "500"}, errStore},
 		{[]string{retry + "The request signature we calculated does not match"}, errLogin},
+		{[]string{retry + "Stat: Bucket name cannot be shorter than 3 characters"}, errBucketName},
 		{[]string{retry + "tls: x509: certificate signed by unknown authority"}, errCertificate},
 		{[]string{`{"message_type":"error","error":{"message":"open /data/db/x: permission denied"},"during":"archival"}`}, errUnreadable},
 		{[]string{`{"message_type":"error","error":{"message":"write /tmp/x: no space left on device"},"during":"archival"}`}, errDiskFull},
