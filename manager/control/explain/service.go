@@ -55,6 +55,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.tasks(tasks)
 	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
+	e.unpinnedVolumes(svc)
 	e.leftData(tasks)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)

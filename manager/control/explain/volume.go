@@ -5,7 +5,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -31,6 +33,28 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 			evidence = append(evidence, "to use the pinned volume, scale the service to 0 and up again; its own data stays on its node")
 		}
 		e.add(rankNoted, text, command, evidence...)
+	}
+}
+
+// unpinnedVolumes adds the volumes of a replicated service whose former data waits for the choice of an operator.
+func (e *explainer) unpinnedVolumes(svc *modelv1.Service) {
+	if svc.GetSpec().GetReplicated() == nil {
+		return
+	}
+	for _, name := range volumes.Unpinned(e.snap, svc) {
+		nodes := volumes.FormerCopies(e.snap, name)
+		if len(nodes) == 0 {
+			continue
+		}
+		steps := []string{"to choose a copy, scale the service to 0, then: " + phrase.PinCommand(name)}
+		if e.snap.VolumeByName(name) != nil {
+			steps = []string{
+				"to return to that data, scale the service to 0, then: ctl volume unpin " + name + "; " + phrase.PinCommand(name),
+				"to keep the present data: " + phrase.ConfirmPinCommand(name),
+			}
+		}
+		text := fmt.Sprintf("%s: volume %s was unpinned, and could be empty; its former data is on %s", svc.GetSpec().GetName(), name, strings.Join(nodes, ", "))
+		e.add(rankDegraded, text, "ctl volume ls --size", steps...)
 	}
 }
 

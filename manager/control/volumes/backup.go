@@ -37,6 +37,7 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
 			if saved[name] {
 				b.Age = new(max(0, snap.Now().UnixNano()-run.GetStartedAt()))
+				b.Overdue = b.GetOverdue() || RepinnedSinceBackup(whole, name, job)
 			}
 			if snap.InScope(name) {
 				found[name] = newerBackup(found[name], b)
@@ -45,6 +46,13 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	}
 	maps.Copy(all, ofImage)
 	return all
+}
+
+// RepinnedSinceBackup reports whether an operator has chosen the data of a volume after the last completed run of a job, which
+// can then have saved other data. A restored volume has the data of a backup.
+func RepinnedSinceBackup(snap *store.Snapshot, name string, job *modelv1.Service) bool {
+	v, run := snap.VolumeByName(name), servicemode.LastCompleted(job)
+	return run != nil && v.GetConfirmed() && v.GetReplacement() == nil && run.GetEndedAt() < v.GetMeta().GetCreatedAt()
 }
 
 // snapshotsOf returns the names of the volumes of which a revision mounts snapshots in the first slots.

@@ -73,6 +73,14 @@ func (w *restoreWorld) joinWith(x byte) {
 }
 
 func (w *restoreWorld) call(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	if r, creates := req.(*dispatchv1.CreateVolumeRequest); creates {
+		for _, v := range w.nodes[node[15]] {
+			if v.GetName() == r.GetName() { // the data keeps its id
+				resp.(*dispatchv1.CreateVolumeResponse).Volume = v
+				return nil
+			}
+		}
+	}
 	r, renames := req.(*dispatchv1.RenameVolumeRequest)
 	if !renames {
 		return w.nodes.Call(ctx, node, kind, req, resp)

@@ -274,11 +274,11 @@ func chooseData(pins newPins, views []*controlv1.VolumeView) (found []*controlv1
 	}
 	for _, name := range slices.Sorted(maps.Keys(pins)) {
 		copies := used[name]
-		unpinned := slices.IndexFunc(copies, func(v *controlv1.VolumeView) bool { return len(v.GetVolume().GetId()) > 0 })
+		unpinned := slices.DeleteFunc(slices.Clone(copies), func(v *controlv1.VolumeView) bool { return len(v.GetVolume().GetId()) == 0 })
 		switch {
 		case pinned[name]:
-		case pins[name].known && unpinned >= 0: // an operator has given up the data of this service
-			warnings = append(warnings, fmt.Sprintf("volume %s: the service does not get the data on node %s, whose pin has ended", name, copies[unpinned].GetNodeName()))
+		case pins[name].known && len(unpinned) > 0: // an operator has given up the data of this service
+			warnings = append(warnings, fmt.Sprintf("volume %s was unpinned: the service gets an empty volume, not the data on %s", name, listNodes(unpinned)))
 		case len(copies) > 1:
 			return nil, nil, refuseSeveralCopies(name, copies)
 		default:
@@ -311,10 +311,13 @@ func firstOf(texts []string) []string {
 	return append(slices.Clone(texts[:maxListed]), fmt.Sprintf("and %d more", len(texts)-maxListed))
 }
 
+// listNodes returns the first nodes of the copies of a volume, for a message.
+func listNodes(copies []*controlv1.VolumeView) string {
+	return strings.Join(firstOf(slices.Sorted(slices.Values(nodeRefs(copies)))), ", ")
+}
+
 func refuseSeveralCopies(name string, copies []*controlv1.VolumeView) error {
-	nodes := nodeRefs(copies)
-	slices.Sort(nodes)
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(copies), listNodes(copies)),
 		"choose the node with: ctl volume create --opt pin=true --node NODE "+name)
 }
 
