@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -124,25 +125,29 @@ func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
 	}
 }
 
-func TestARestoreNamesTheDownloadThatAnIDWouldContinue(t *testing.T) {
+func TestARestoreNamesTheBackupsThatItPassesOver(t *testing.T) {
 	t.Parallel()
-	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64)}, backupspec.Backup{ID: strings.Repeat("b", 64)}
-	first := restore{repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"}, node: &modelv1.Node{Id: id.New().Bytes()}, backup: older}
+	db := []string{"db"}
+	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64), Volumes: db}, backupspec.Backup{ID: strings.Repeat("b", 64), Volumes: db}
+	first := restore{
+		repository: &repository{name: "db", location: "s3:host/db", api: conn.New(iostreams.Streams{}.WithDefaults(), nil)},
+		volumes:    db, node: &modelv1.Node{Id: id.New().Bytes()}, backup: older,
+	}
 	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
+	const latest, unfinished = "a newer backup: bbbbbbbb", "unfinished restore of backup aaaaaaaa"
 	for name, tt := range map[string]struct {
-		node    *modelv1.Node
-		backups []backupspec.Backup
-		want    string
+		change func(*restore)
+		want   []string
 	}{
-		"the same":       {first.node, []backupspec.Backup{older}, ""},
-		"newer backup":   {first.node, []backupspec.Backup{older, newer}, older.ID},
-		"expired backup": {first.node, []backupspec.Backup{newer}, ""},
-		"other node":     {&modelv1.Node{Id: id.New().Bytes()}, []backupspec.Backup{older, newer}, ""},
+		"the same":     {func(*restore) {}, []string{latest}},
+		"newer backup": {func(r *restore) { r.backup = newer }, []string{unfinished}},
+		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, []string{latest, unfinished}},
+		"a drill":      {func(r *restore) { r.backup, r.as = newer, "drill" }, nil},
 	} {
 		r := first
-		r.node, r.backup = tt.node, tt.backups[len(tt.backups)-1]
-		if got, found := r.unfinishedBackup(tt.backups); got.ID != tt.want || found != (tt.want != "") {
-			t.Errorf("%s: got %q, %t; want %q", name, got.ID, found, tt.want)
+		tt.change(&r)
+		if got := r.passedOver([]backupspec.Backup{older, newer, {ID: "c", Volumes: []string{"files"}}}); !slices.EqualFunc(got, tt.want, strings.Contains) {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}
 }

@@ -18,9 +18,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// downloadInfix and an id follow the names of the repository and the volumes in those of a download.
-const downloadInfix = "_restore-"
-
 // A download is the job that fills new volumes from a backup. It is all that an unfinished restore leaves in the swarm.
 type download struct {
 	// job is the id of the job, or "" until it exists.
@@ -32,29 +29,18 @@ type download struct {
 // jobName depends only on the volumes, so that they have one download at a time.
 func (r *restore) jobName() string {
 	names := strings.Join(slices.Sorted(slices.Values(r.volumes)), " ") + "/" + r.as
-	return fmt.Sprintf("%s%s%.4x", r.name, downloadInfix, sha256.Sum256([]byte(names)))
+	return fmt.Sprintf("%s%s%.4x", r.name, backupspec.DownloadInfix, sha256.Sum256([]byte(names)))
 }
 
 // earlierJob returns the download that an earlier command has left for the volumes, or nil.
 func (r *restore) earlierJob() *controlv1.ServiceView { return r.jobNamed(r.jobName()) }
-
-// unfinishedBackup returns the backup of an earlier download that --backup would continue, if r has chosen another one.
-func (r *restore) unfinishedBackup(backups []backupspec.Backup) (backupspec.Backup, bool) {
-	job := r.earlierJob()
-	begun := backupspec.TaskOf(job.GetTemplate()).Backup
-	i := slices.IndexFunc(backups, func(b backupspec.Backup) bool { return b.ID == begun })
-	if i < 0 || begun == r.backup.ID || !r.hasSameNode(job) {
-		return backupspec.Backup{}, false
-	}
-	return backups[i], true
-}
 
 func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
 	return slices.Contains(job.GetTemplate().GetPlacement().GetConstraints(), onNode(r.node.GetId()))
 }
 
 func (r *restore) newDownload() download {
-	d, suffix := download{sources: map[string]string{}}, downloadInfix+id.New().Short()
+	d, suffix := download{sources: map[string]string{}}, backupspec.DownloadInfix+id.New().Short()
 	for _, volume := range r.volumes {
 		d.sources[volume] = r.newName(volume) + suffix
 	}
@@ -127,7 +113,7 @@ func (r *restore) discard(ctx context.Context, job *controlv1.ServiceView) {
 	r.api.Streams().Info("Removing the earlier job %s.", nameOf(job))
 	r.removeJob(ctx, idOf(job))
 	for _, volume := range sourcesOf(job.GetTemplate()) {
-		if !strings.Contains(volume, downloadInfix) { // an operator has added the mount
+		if !strings.Contains(volume, backupspec.DownloadInfix) { // an operator has added the mount
 			continue
 		}
 		if err := r.removeVolume(ctx, volume); err != nil {

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ func RestoreCommand(s *iostreams.Streams) *cli.Command {
 		Name:      "restore",
 		Usage:     "restore volumes from a backup, and keep their present data",
 		ArgsUsage: "VOLUME...",
-		Description: "A job fills a new volume, which then takes the name. If the command is interrupted, repeat it. " +
+		Description: "A job fills a new volume, which then takes the name. If the command is interrupted, repeat it with --backup and the id that it has shown: the latest backup can change meanwhile. " +
 			"Without a backup job, as in a new swarm, give --repository, --login and --key-file.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "restore on `NODE`", DefaultText: "the node of the volume"},
@@ -94,9 +95,7 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 		return err
 	}
 	s := r.api.Streams()
-	if b, found := r.unfinishedBackup(backups); found {
-		s.Warn("this discards the unfinished restore of the backup of " + r.timeOf(b) + "; to continue that one instead, use --backup " + shortID(b))
-	}
+	s.Warnings(r.passedOver(backups))
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
@@ -105,14 +104,28 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 		return err
 	}
 	if err := r.finish(ctx, d); err != nil {
-		s.Info("To continue the restore, repeat the command with --backup %s. To give it up: ctl service rm %s; ctl volume rm %s",
-			shortID(r.backup), r.jobName(), strings.Join(slices.Sorted(maps.Values(d.sources)), " "))
+		if !errdefs.IsNotFound(err) { // another command has finished or removed the download
+			s.Info("To continue the restore, repeat the command with --backup %s; another --to begins it again.", shortID(r.backup))
+			s.Info(`To give it up, run "ctl service rm %s", and when its task has ended, "ctl volume rm %s".`, d.job, strings.Join(slices.Sorted(maps.Values(d.sources)), " "))
+		}
 		return err
 	}
-	if latest, _ := choose(backups, r.volumes, ""); r.as == "" && latest.ID != r.backup.ID {
-		s.Warn("the next restore would take a newer backup; to make this data the latest one: ctl volume backup create " + strings.Join(latest.Volumes, " "))
+	if job := r.scheduledJob(); job != nil && r.as == "" {
+		s.Info("To make the restored data the latest backup now: ctl service update --force %s", nameOf(job))
 	}
 	return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(check.GetSources())), "\n"))
+}
+
+// passedOver returns a warning for each other backup that the operator could mean: the latest, and that of an unfinished restore.
+func (r *restore) passedOver(backups []backupspec.Backup) (warnings []string) {
+	if latest, _ := choose(backups, r.volumes, ""); latest.ID != r.backup.ID {
+		warnings = append(warnings, fmt.Sprintf("there is a newer backup: %s, of %s", shortID(latest), r.timeOf(latest)))
+	}
+	if job := r.earlierJob(); job != nil && !r.continues(job) {
+		begun := shortID(backupspec.Backup{ID: backupspec.TaskOf(job.GetTemplate()).Backup})
+		warnings = append(warnings, fmt.Sprintf(`this discards an unfinished restore of backup %s; "ctl explain %s" shows how to continue that one`, begun, nameOf(job)))
+	}
+	return warnings
 }
 
 // confirm shows the backup, and asks unless the volume gets a new name.
