@@ -23,7 +23,10 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.refused("ctl node rm dev02", "ctl volume restore --to NODE db")
 	s.refused("ctl volume restore db", "node dev02 is not ready", "--to")
 	s.refused("ctl volume restore --force --to dev01 db", "--host-is-off dev02")
-	s.typed("volume-backups", "## The host is lost", "dev03=dev01")
+	const saveNow = "ctl service update --force db-backup"
+	if out := s.typed("volume-backups", "## The host is lost", "dev03=dev01"); !strings.Contains(out, saveNow) {
+		t.Errorf("restore printed %q, want %q", out, saveNow)
+	}
 	s.awaitNote("dev01", "first")
 
 	s.check(s.Hosts["dev02"].Boot(s.Ctx), s.Hosts["dev02"].StartDaemon(s.Ctx))
@@ -60,7 +63,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "Continuing", "\nsecond")
 	s.do("ctl volume backup create db")
 	s.do("ctl volume restore --as older --backup "+second+" db; cat /var/lib/skep/volumes/older/_data/note", "Continuing", "\nsecond")
-	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "--backup "+second, "Removing the earlier job", "third")
+	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "unfinished restore of backup "+second, "Removing the earlier job", "third")
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
@@ -68,6 +71,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.Until(s.manager, "ctl volume ls", "db_restore")
 	s.do("ctl service scale -d $(ctl service ls -q -f name=db_restore)=0") // its run completes without the files
 	s.do("cat /var/lib/skep/volumes/db/_data/note", "third")
+	s.do("ctl explain db", "has not finished", "--to dev01 --backup "+first)
 	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") || !strings.Contains(out, "a newer backup") {
 		t.Errorf("the repeated command printed %q, want it to continue, and to warn of the newer backups", out)
 	}

@@ -47,6 +47,8 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.update(svc, tasks)
 	e.job(svc)
 	e.awaitedVolume(svc, tasks)
+	e.unfinishedRestores(svc)
+	e.unpinnedVolumes(svc)
 	e.completedDespiteFaults(tasks)
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
 		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
@@ -55,7 +57,6 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.tasks(tasks)
 	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
-	e.unpinnedVolumes(svc)
 	e.leftData(tasks)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/control/display"
@@ -36,25 +35,31 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 	}
 }
 
-// unpinnedVolumes adds the volumes of a replicated service whose former data waits for the choice of an operator.
+// unpinnedVolumes adds the volumes of a replicated service that wait for the choice of an operator. Only the nodes know their copies.
 func (e *explainer) unpinnedVolumes(svc *modelv1.Service) {
 	if svc.GetSpec().GetReplicated() == nil {
 		return
 	}
-	for _, name := range volumes.Unpinned(e.snap, svc) {
-		nodes := volumes.FormerCopies(e.snap, name)
-		if len(nodes) == 0 {
-			continue
-		}
-		steps := []string{"to choose a copy, scale the service to 0, then: " + phrase.PinCommand(name)}
+	for _, name := range volumes.AwaitingPin(e.snap, svc) {
+		choose := phrase.PinCommand(name)
 		if e.snap.VolumeByName(name) != nil {
-			steps = []string{
-				"to return to that data, scale the service to 0, then: ctl volume unpin " + name + "; " + phrase.PinCommand(name),
-				"to keep the present data: " + phrase.ConfirmPinCommand(name),
-			}
+			choose = "ctl volume unpin " + name + "; " + choose
 		}
-		text := fmt.Sprintf("%s: volume %s was unpinned, and could be empty; its former data is on %s", svc.GetSpec().GetName(), name, strings.Join(nodes, ", "))
-		e.add(rankDegraded, text, "ctl volume ls --size", steps...)
+		steps := []string{
+			"if it has the right data: " + phrase.ConfirmPinCommand(name),
+			`to choose a copy that "ctl volume ls" lists, scale the service to 0, then: ` + choose,
+		}
+		e.add(rankStopped, fmt.Sprintf("%s: volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
+			"ctl volume ls --size", append(steps, e.restoreHint(name)...)...)
+	}
+}
+
+// unfinishedRestores adds the restores that concern a service. Only their command gives a download its name.
+func (e *explainer) unfinishedRestores(svc *modelv1.Service) {
+	for _, r := range volumes.UnfinishedRestores(e.snap, svc) {
+		e.add(rankStopped, fmt.Sprintf("%s: the restore of volume %s has not finished, so the volume is unchanged", svc.GetSpec().GetName(), r.Name), "ctl service ps "+r.Job,
+			fmt.Sprintf(`unless "ctl volume restore" still runs, repeat it with --to %s --backup %.8s; another --to begins it again`, e.nodeRef(idOf(r.Download.GetNode())), r.Backup),
+			fmt.Sprintf(`to give it up, run "ctl service rm %s", and when its task has ended, "ctl volume rm %s"`, r.Job, r.Download.GetName()))
 	}
 }
 
@@ -123,7 +128,7 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 		}
 		node := e.snap.Node(refusals[i].Node)
 		if node.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN { // neither a changed constraint nor a move reaches its data
-			r.command, r.evidence = "ctl explain "+e.nodeRef(refusals[i].Node), append(r.evidence, e.restoreHint(v)...)
+			r.command, r.evidence = "ctl explain "+e.nodeRef(refusals[i].Node), append(r.evidence, e.restoreHint(v.GetName())...)
 			return
 		}
 		listed := node.GetDescription().GetVolumes()[v.GetName()]
@@ -140,15 +145,15 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 				"to give up the data and start with an empty volume: ctl volume unpin " + v.GetName(),
 				onMachine,
 			}
-			r.evidence = slices.Insert(r.evidence, 2, e.restoreHint(v)...)
+			r.evidence = slices.Insert(r.evidence, 2, e.restoreHint(v.GetName())...)
 			return
 		}
 	}
 }
 
 // restoreHint returns one line for a volume with a backup job.
-func (e *explainer) restoreHint(v *modelv1.Volume) []string {
-	if command := volumes.RestoreCommand(e.snap, v.GetName()); command != "" {
+func (e *explainer) restoreHint(volume string) []string {
+	if command := volumes.RestoreCommand(e.snap, volume); command != "" {
 		return []string{"if the data is lost for good, use its backup: " + command}
 	}
 	return nil

@@ -48,11 +48,11 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	return all
 }
 
-// RepinnedSinceBackup reports whether an operator has chosen the data of a volume after the last completed run of a job, which
-// can then have saved other data. A restored volume has the data of a backup.
+// RepinnedSinceBackup reports whether an operator has chosen the data of a volume after the start of the last completed run
+// of a job, which can then have saved other data. A restored volume has the data of a backup.
 func RepinnedSinceBackup(snap *store.Snapshot, name string, job *modelv1.Service) bool {
 	v, run := snap.VolumeByName(name), servicemode.LastCompleted(job)
-	return run != nil && v.GetConfirmed() && v.GetReplacement() == nil && run.GetEndedAt() < v.GetMeta().GetCreatedAt()
+	return run != nil && v.GetConfirmed() && v.GetReplacement() == nil && run.GetStartedAt() < v.GetMeta().GetCreatedAt()
 }
 
 // snapshotsOf returns the names of the volumes of which a revision mounts snapshots in the first slots.

@@ -76,7 +76,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	}
 	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !mayChoose(snap, v, n) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v)),
-			`"ctl volume move" brings its data to another node; to leave that data instead, scale its services to 0, and first run: ctl volume unpin `+v.GetName())
+			`to keep its data, use "ctl volume move" while that node is ready; to leave it there, scale its services to 0, and first run: ctl volume unpin `+v.GetName())
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: volumespec.DriverOptions(mount)}
 	if volumespec.IsPinned(mount) {
@@ -285,11 +285,8 @@ func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error
 	name := path.Base(ref)
 	for _, user := range services {
 		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
-			hint := "remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET " + user
-			if nodes := FormerCopies(snap, name); len(nodes) > 0 && ref == name && snap.VolumeByName(name) != nil {
-				hint = fmt.Sprintf("NODE/%s names the former data on %s; for the present data, %s", name, strings.Join(nodes, ", "), hint)
-			}
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.VolumeInUse(name, display.ServiceNames(services))), hint)
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.VolumeInUse(name, display.ServiceNames(services))),
+				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
 		}
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", phrase.VolumeInUse(name, display.ServiceNames(services))),

@@ -16,10 +16,9 @@ import (
 func TestExplainLeadsFromAForgottenPinToTheFormerData(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
-		const finding = "volume data was unpinned, and could be empty; its former data is on dev02, dev03"
 		wantAdvice := func(advice string) {
 			w.Helper()
-			if got := w.FormatAnswer("db"); strings.Contains(got, "unpinned") != (advice != "") || advice != "" && !strings.Contains(got, finding) || !strings.Contains(got, advice) {
+			if got := w.FormatAnswer("db"); strings.Contains(got, "was unpinned, and could be empty") != (advice != "") || !strings.Contains(got, advice) {
 				w.Errorf("explain: %s; want the advice %q", got, advice)
 			}
 		}
@@ -46,13 +45,41 @@ func TestExplainLeadsFromAForgottenPinToTheFormerData(t *testing.T) {
 	})
 }
 
-func TestARefusedRemovalNamesTheFormerData(t *testing.T) {
+func TestAnOrdinaryVolumeAwaitsAPinOnlyForAJob(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
-		w.mustReplace()
-		w.Create(pinnedService("db", "data"))
-		_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "data"})
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "in use", "NODE/data names the former data on dev03;")
+		w.Create(plainService("data", 1))
+		w.unpin()
+		alone := w.FormatAnswer("db")
+		w.Create(resticJob("saver"))
+		if got := w.FormatAnswer("db"); strings.Contains(alone, "unpinned") || !strings.Contains(got, "ctl volume restore --to NODE data") {
+			w.Errorf("explain: %s; with the job: %s", alone, got)
+		}
+	})
+}
+
+func TestExplainShowsARestoreUntilItsDownloadHasTheName(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		const download, advice = "data_restore-1", "--to dev02 --backup aaaaaaaa;"
+		w.add(92, download, 2)
+		w.Create(plainService("data", 0))
+		w.Create(pinnedService("other", "files"))
+		job := resticJob("loader")
+		c := job.GetTemplate().GetContainer()
+		c.Args = []string{"restore", "--repository=s3:a.test/b", "--backup=" + strings.Repeat("a", 64)}
+		job.Spec.Schedule, c.Mounts[0].Source, c.Mounts[0].VolumeSnapshot = nil, download, nil
+		w.Create(job)
+		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
+		for service, want := range map[string]bool{"db": true, "loader": true, "other": false} {
+			if got, _, _ := strings.Cut(w.FormatAnswer(service), "replicas is 0"); strings.Contains(got, advice) != want {
+				w.Errorf("explain %s begins with %s; want the restore: %t", service, got, want)
+			}
+		}
+		w.mustReplace(func(r *replaceRequest) { r.Sources["data"] = download })
+		if got := w.FormatAnswer("db"); strings.Contains(got, advice) {
+			w.Errorf("explain after the restore: %s", got)
+		}
 	})
 }
 
@@ -73,10 +100,16 @@ func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
 		w.mustReplace()
 		w.wantBackup(true, "")
 		save()
+		w.Pass(24 * time.Hour)
+		w.Settle(nil) // this run saves the rejected data, and ends after the pin
+		w.Pass(time.Minute)
 		w.unpin()
 		if err := w.createPin("dev03"); err != nil {
 			w.Fatal(err)
 		}
+		w.wantBackup(true, "overdue-volume-backups")
+		w.Pass(time.Minute)
+		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
 		w.wantBackup(true, "overdue-volume-backups")
 		save()
 		w.wantBackup(true, "")
