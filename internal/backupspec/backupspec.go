@@ -26,9 +26,6 @@ const Restic = "skep-restic"
 // Command is the hidden command of ctl that runs a [Task].
 const Command = "backup-task"
 
-// DownloadInfix and an id follow the name of a repository in that of the job of a restore, and the name of a volume in that of its download.
-const DownloadInfix = "_restore-"
-
 // The paths in the container.
 const (
 	// CtlFile and ResticFile are the only programs.

@@ -127,14 +127,14 @@ func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
 
 func TestARestoreNamesTheBackupsThatItPassesOver(t *testing.T) {
 	t.Parallel()
-	db := []string{"db"}
-	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64), Volumes: db}, backupspec.Backup{ID: strings.Repeat("b", 64), Volumes: db}
+	both := []string{"db", "wal"}
+	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64), Volumes: both}, backupspec.Backup{ID: strings.Repeat("b", 64), Volumes: both}
 	first := restore{
 		repository: &repository{name: "db", location: "s3:host/db", api: conn.New(iostreams.Streams{}.WithDefaults(), nil)},
-		volumes:    db, node: &modelv1.Node{Id: id.New().Bytes()}, backup: older,
+		volumes:    both[:1], node: &modelv1.Node{Id: id.New().Bytes()}, backup: older,
 	}
 	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
-	const latest, unfinished = "a newer backup: bbbbbbbb", "unfinished restore of backup aaaaaaaa"
+	const latest, unfinished = "a newer backup: bbbbbbbb", "unfinished restore of db from backup aaaaaaaa"
 	for name, tt := range map[string]struct {
 		change func(*restore)
 		want   []string
@@ -142,6 +142,9 @@ func TestARestoreNamesTheBackupsThatItPassesOver(t *testing.T) {
 		"the same":     {func(*restore) {}, []string{latest}},
 		"newer backup": {func(r *restore) { r.backup = newer }, []string{unfinished}},
 		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, []string{latest, unfinished}},
+		"more volumes": {func(r *restore) { r.volumes = both }, []string{latest, unfinished}},
+		"other volume": {func(r *restore) { r.volumes = both[1:] }, []string{latest}},
+		"other store":  {func(r *restore) { r.repository = &repository{name: "offsite", api: r.api, jobs: r.jobs} }, []string{latest, unfinished}},
 		"a drill":      {func(r *restore) { r.backup, r.as = newer, "drill" }, nil},
 	} {
 		r := first

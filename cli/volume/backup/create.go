@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -153,7 +155,8 @@ func (r *repository) schedule(ctx context.Context, p policy, volumes []string) e
 func (r *repository) reschedule(ctx context.Context, old *controlv1.ServiceView, schedule *modelv1.Schedule, t *modelv1.TaskTemplate) error {
 	for _, m := range old.GetTemplate().GetContainer().GetMounts() {
 		if isData(m) && sourcesOf(t)[m.GetSource()] == "" {
-			return refuse(fmt.Sprintf("name it too, or end its backups first: ctl service update --mount-rm %s %s", m.GetTarget(), nameOf(old)),
+			all := strings.Join(slices.Sorted(maps.Values(sourcesOf(old.GetTemplate()))), " ")
+			return refuse(fmt.Sprintf("name all its volumes: %s; or end the backups of that one first: ctl service update --mount-rm %s %s", all, m.GetTarget(), nameOf(old)),
 				"job %s also saves volume %s", nameOf(old), m.GetSource())
 		}
 	}

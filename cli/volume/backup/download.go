@@ -35,6 +35,19 @@ func (r *restore) jobName() string {
 // earlierJob returns the download that an earlier command has left for the volumes, or nil.
 func (r *restore) earlierJob() *controlv1.ServiceView { return r.jobNamed(r.jobName()) }
 
+// supersededJobs returns the earlier downloads for any of the volumes that r does not continue. A volume has only one, so that none
+// outlasts a later restore.
+func (r *restore) supersededJobs() (jobs []*controlv1.ServiceView) {
+	for _, job := range r.jobs {
+		downloads := backupspec.Downloads(job.GetTemplate())
+		overlaps := slices.ContainsFunc(r.volumes, func(volume string) bool { return downloads[r.newName(volume)] != "" })
+		if overlaps && !r.continues(job) {
+			jobs = append(jobs, job)
+		}
+	}
+	return jobs
+}
+
 func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
 	return slices.Contains(job.GetTemplate().GetPlacement().GetConstraints(), onNode(r.node.GetId()))
 }
@@ -47,9 +60,9 @@ func (r *restore) newDownload() download {
 	return d
 }
 
-// continues reports whether an earlier job, which can be nil, has the backup and the node of r.
+// continues reports whether an earlier job, which can be nil, has the volumes, the backup and the node of r.
 func (r *restore) continues(job *controlv1.ServiceView) bool {
-	return backupspec.TaskOf(job.GetTemplate()).Backup == r.backup.ID && r.hasSameNode(job)
+	return nameOf(job) == r.jobName() && backupspec.TaskOf(job.GetTemplate()).Backup == r.backup.ID && r.hasSameNode(job)
 }
 
 // startDownload starts a run of the job. It trusts no earlier run: a new one keeps the files that are right, and verifies them.
@@ -59,6 +72,13 @@ func (r *restore) startDownload(ctx context.Context) (d download, err error) {
 	if err != nil {
 		return d, err
 	}
+	stale := r.supersededJobs()
+	if earlier != nil && !resumable && !slices.Contains(stale, earlier) {
+		stale = append(stale, earlier)
+	}
+	for _, job := range stale {
+		r.discard(ctx, job)
+	}
 	if resumable {
 		d = download{idOf(earlier), sourcesOf(earlier.GetTemplate())}
 		r.api.Streams().Info("Continuing with job %s.", nameOf(earlier))
@@ -67,9 +87,6 @@ func (r *restore) startDownload(ctx context.Context) (d download, err error) {
 			v.Service.Spec, v.Template.Secrets, v.Template.Container.Args = jobSpec(r.jobName()), t.GetSecrets(), t.GetContainer().GetArgs()
 		})
 	} else {
-		if earlier != nil {
-			r.discard(ctx, earlier)
-		}
 		d = r.newDownload()
 		d.job, _, err = r.createJob(ctx, jobSpec(r.jobName()), r.downloadTemplate(d)) // it would warn that the lost node does not answer
 	}
@@ -112,10 +129,7 @@ func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
 func (r *restore) discard(ctx context.Context, job *controlv1.ServiceView) {
 	r.api.Streams().Info("Removing the earlier job %s.", nameOf(job))
 	r.removeJob(ctx, idOf(job))
-	for _, volume := range sourcesOf(job.GetTemplate()) {
-		if !strings.Contains(volume, backupspec.DownloadInfix) { // an operator has added the mount
-			continue
-		}
+	for _, volume := range backupspec.Downloads(job.GetTemplate()) {
 		if err := r.removeVolume(ctx, volume); err != nil {
 			r.api.Streams().Warn(fmt.Sprintf("its volume is left (%v); delete it later with \"ctl volume rm %s\", or unpin it if its node is lost", err, volume))
 		}

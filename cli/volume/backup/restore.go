@@ -104,14 +104,10 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 		return err
 	}
 	if err := r.finish(ctx, d); err != nil {
-		if !errdefs.IsNotFound(err) { // another command has finished or removed the download
-			s.Info("To continue the restore, repeat the command with --backup %s; another --to begins it again.", shortID(r.backup))
-			s.Info(`To give it up, run "ctl service rm %s", and when its task has ended, "ctl volume rm %s".`, d.job, strings.Join(slices.Sorted(maps.Values(d.sources)), " "))
+		if service := r.jobName(); !errdefs.IsNotFound(err) { // otherwise another command has finished or removed the download
+			s.Info(`"ctl explain %s" shows the state of the restore. If you repeat the command, add --backup %s.`, service, shortID(r.backup))
 		}
 		return err
-	}
-	if job := r.scheduledJob(); job != nil && r.as == "" {
-		s.Info("To make the restored data the latest backup now: ctl service update --force %s", nameOf(job))
 	}
 	return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(check.GetSources())), "\n"))
 }
@@ -121,9 +117,10 @@ func (r *restore) passedOver(backups []backupspec.Backup) (warnings []string) {
 	if latest, _ := choose(backups, r.volumes, ""); latest.ID != r.backup.ID {
 		warnings = append(warnings, fmt.Sprintf("there is a newer backup: %s, of %s", shortID(latest), r.timeOf(latest)))
 	}
-	if job := r.earlierJob(); job != nil && !r.continues(job) {
+	for _, job := range r.supersededJobs() {
+		volumes := strings.Join(slices.Sorted(maps.Keys(backupspec.Downloads(job.GetTemplate()))), ", ")
 		begun := shortID(backupspec.Backup{ID: backupspec.TaskOf(job.GetTemplate()).Backup})
-		warnings = append(warnings, fmt.Sprintf(`this discards an unfinished restore of backup %s; "ctl explain %s" shows how to continue that one`, begun, nameOf(job)))
+		warnings = append(warnings, fmt.Sprintf("this discards the unfinished restore of %s from backup %s (job %s)", volumes, begun, nameOf(job)))
 	}
 	return warnings
 }
