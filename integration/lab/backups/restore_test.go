@@ -23,10 +23,7 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.refused("ctl node rm dev02", "ctl volume restore --to NODE db")
 	s.refused("ctl volume restore db", "node dev02 is not ready", "--to")
 	s.refused("ctl volume restore --force --to dev01 db", "--host-is-off dev02")
-	const saveNow = "ctl service update --force db-backup"
-	if out := s.typed("volume-backups", "## The host is lost", "dev03=dev01"); !strings.Contains(out, saveNow) {
-		t.Errorf("restore printed %q, want %q", out, saveNow)
-	}
+	s.typed("volume-backups", "## The host is lost", "dev03=dev01")
 	s.awaitNote("dev01", "first")
 
 	s.check(s.Hosts["dev02"].Boot(s.Ctx), s.Hosts["dev02"].StartDaemon(s.Ctx))
@@ -63,7 +60,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "Continuing", "\nsecond")
 	s.do("ctl volume backup create db")
 	s.do("ctl volume restore --as older --backup "+second+" db; cat /var/lib/skep/volumes/older/_data/note", "Continuing", "\nsecond")
-	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "unfinished restore of backup "+second, "Removing the earlier job", "third")
+	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "unfinished restore of newer from backup "+second, "Removing the earlier job", "third")
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
@@ -90,6 +87,20 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.refused("ctl volume inspect damaged", "not found")
 	s.check(s.store.Kill())
 	s.refused("ctl volume restore --as damaged db", "store")
+}
+
+func TestNoDownloadOutlastsALaterRestoreOfItsVolume(t *testing.T) {
+	testenv.Long(t)
+	s := newSwarm(t, (*lab.Host).CreateDisk)
+	s.createNotes("dev01", "--mount source=wal,target=/wal,volume-opt=pin=true")
+	s.typed("volume-backups", "## Back up a volume", storeAt(s.store.REST), "@hourly db="+distantSchedule()+" db wal")
+	s.refused("ctl volume backup create db", "name all its volumes: db wal")
+	s.do("ctl service scale -q db=0")
+	s.check(s.Hosts["dev01"].FillDisk(300 << 20))
+	s.do(`$(ctl volume restore --force db 2>&1 | grep -o "ctl explain [a-z0-9_-]*")`, "has replaced nothing")
+	s.check(s.Hosts["dev01"].EmptyDisk())
+	s.do("ctl volume restore --force db wal", "discards the unfinished restore of db")
+	s.Until(s.manager, "(ctl service ls; ctl volume ls) | grep restore", "")
 }
 
 func TestAnExclusiveServiceNeedsNoWordAboutItsHost(t *testing.T) {

@@ -58,6 +58,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
+	e.outdatedBackups(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
 	e.unheldAddresses(svc)

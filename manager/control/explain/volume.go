@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -32,34 +31,6 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 			evidence = append(evidence, "to use the pinned volume, scale the service to 0 and up again; its own data stays on its node")
 		}
 		e.add(rankNoted, text, command, evidence...)
-	}
-}
-
-// unpinnedVolumes adds the volumes of a replicated service that wait for the choice of an operator. Only the nodes know their copies.
-func (e *explainer) unpinnedVolumes(svc *modelv1.Service) {
-	if svc.GetSpec().GetReplicated() == nil {
-		return
-	}
-	for _, name := range volumes.AwaitingPin(e.snap, svc) {
-		choose := phrase.PinCommand(name)
-		if e.snap.VolumeByName(name) != nil {
-			choose = "ctl volume unpin " + name + "; " + choose
-		}
-		steps := []string{
-			"if it has the right data: " + phrase.ConfirmPinCommand(name),
-			`to choose a copy that "ctl volume ls" lists, scale the service to 0, then: ` + choose,
-		}
-		e.add(rankStopped, fmt.Sprintf("%s: volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
-			"ctl volume ls --size", append(steps, e.restoreHint(name)...)...)
-	}
-}
-
-// unfinishedRestores adds the restores that concern a service. Only their command gives a download its name.
-func (e *explainer) unfinishedRestores(svc *modelv1.Service) {
-	for _, r := range volumes.UnfinishedRestores(e.snap, svc) {
-		e.add(rankStopped, fmt.Sprintf("%s: the restore of volume %s has not finished, so the volume is unchanged", svc.GetSpec().GetName(), r.Name), "ctl service ps "+r.Job,
-			fmt.Sprintf(`unless "ctl volume restore" still runs, repeat it with --to %s --backup %.8s; another --to begins it again`, e.nodeRef(idOf(r.Download.GetNode())), r.Backup),
-			fmt.Sprintf(`to give it up, run "ctl service rm %s", and when its task has ended, "ctl volume rm %s"`, r.Job, r.Download.GetName()))
 	}
 }
 
@@ -115,8 +86,9 @@ func (e *explainer) awaitedRemoval(t *store.Task, r *reason) bool {
 
 // volumeRemedy completes the reason of a task if the node of its pinned volume is down, violates a constraint, or has lost the data.
 func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
-	svc := e.snap.Service(t.Service)
-	for _, v := range volumes.NeededBy(e.snap, t) {
+	svc, needed := e.snap.Service(t.Service), volumes.NeededBy(e.snap, t)
+	e.splitVolumes(needed, r)
+	for _, v := range needed {
 		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
 		if i < 0 {
 			continue
@@ -149,14 +121,6 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 			return
 		}
 	}
-}
-
-// restoreHint returns one line for a volume with a backup job.
-func (e *explainer) restoreHint(volume string) []string {
-	if command := volumes.RestoreCommand(e.snap, volume); command != "" {
-		return []string{"if the data is lost for good, use its backup: " + command}
-	}
-	return nil
 }
 
 // defaultVolumesDir is where a node with the default state directory has its volumes.

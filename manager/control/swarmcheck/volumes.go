@@ -36,9 +36,6 @@ func overdueVolumeBackups(snap *store.Snapshot) (found weaknesses) {
 		case snap.ServiceByName(b.GetJob()).GetSpec().GetSchedule() == nil:
 			schedule := command("ctl service update --schedule @hourly", []string{b.GetJob()})
 			found = append(found, weakness(name, "job "+b.GetJob()+" has no schedule", schedule...)...)
-		case volumes.RepinnedSinceBackup(snap, name, snap.ServiceByName(b.GetJob())):
-			run := command("ctl service update --force", []string{b.GetJob()})
-			found = append(found, weakness(name, "its last backup began before its pin, and can have other data", run...)...)
 		default:
 			found = append(found, backupWeakness(name, b)...)
 		}

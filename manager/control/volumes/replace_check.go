@@ -184,17 +184,27 @@ func (r *replacement) warnings(snap *store.Snapshot) (warnings []string) {
 func mountsOf(snap *store.Snapshot, name string) iter.Seq2[*modelv1.Service, *modelv1.Mount] {
 	return func(yield func(*modelv1.Service, *modelv1.Mount) bool) {
 		for svc := range snap.Services() {
-			if servicemode.HasNodeSlots(svc.GetSpec()) || !mayMount(snap, idOf(svc.GetId()), name) {
-				continue
-			}
-			for _, m := range withTemplate(snap, svc).GetTemplate().GetContainer().GetMounts() {
-				pattern, _ := placeholder.VolumeName(m, svc, anySlot) // a name with the node or the task stays empty
-				if featurelevel.IsVolume(m) && matchesVolume(pattern, name, id.ID{}) && !yield(svc, m) {
+			for _, m := range mountsInAnySlot(snap, svc, name) {
+				if !yield(svc, m) {
 					return
 				}
 			}
 		}
 	}
+}
+
+// mountsInAnySlot returns the mounts with which a service would follow a pin of the name, also in a slot that it does not have now.
+func mountsInAnySlot(snap *store.Snapshot, svc *modelv1.Service, name string) (mounts []*modelv1.Mount) {
+	if servicemode.HasNodeSlots(svc.GetSpec()) || !mayMount(snap, idOf(svc.GetId()), name) {
+		return nil
+	}
+	for _, m := range withTemplate(snap, svc).GetTemplate().GetContainer().GetMounts() {
+		pattern, _ := placeholder.VolumeName(m, svc, anySlot) // a name with the node or the task stays empty
+		if featurelevel.IsVolume(m) && matchesVolume(pattern, name, id.ID{}) {
+			mounts = append(mounts, m)
+		}
+	}
+	return mounts
 }
 
 // checkNotReplaced returns an error if a restore has separated the data x from the name under which a request has found it.

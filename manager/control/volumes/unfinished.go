@@ -3,7 +3,6 @@ package volumes
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -15,45 +14,55 @@ import (
 // A restore and the choice of another copy take several steps. Until the last one, a service can start with the wrong data.
 
 // AwaitingPin returns the unpinned volumes of a service whose mount or jobs expect that an operator pins them again, sorted.
+// At 0 replicas, all slots count.
 func AwaitingPin(snap *store.Snapshot, svc *modelv1.Service) (names []string) {
 	if !snap.HasUnpinned() {
 		return nil
 	}
-	for name, m := range slotMounts(withTemplate(snap, svc), lookup.Slots(snap, svc)) {
-		if snap.UnpinnedAt(name) != 0 && (volumespec.IsPinned(m) || len(waitingJobs(snap, name)) > 0) {
+	present := maps.Collect(slotMounts(withTemplate(snap, svc), lookup.Slots(snap, svc)))
+	for mark := range snap.ClaimsOn(store.ClaimUnpinned, "") {
+		name := mark.GetKey()
+		if present[name] == nil && lookup.SlotCount(svc) > 0 {
+			continue
+		}
+		expectsPin := func(m *modelv1.Mount) bool { return volumespec.IsPinned(m) || len(waitingJobs(snap, name)) > 0 }
+		if slices.ContainsFunc(mountsInAnySlot(snap, svc, name), expectsPin) {
 			names = append(names, name)
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return names
 }
 
-// An UnfinishedRestore has a volume with the files of a backup, or a part of them, that does not have its name yet.
+// An UnfinishedRestore is a restore whose command has not removed its job.
 type UnfinishedRestore struct {
 	Job, Backup string
-	// Name is the one that Download will get.
-	Name     string
-	Download *modelv1.Volume
+	// Names are those that the volumes get, sorted.
+	Names []string
+	// Downloads are the pinned volumes that wait for these names.
+	Downloads []*modelv1.Volume
+	// Recorded is true if the downloads have got the names.
+	Recorded bool
 }
 
-// UnfinishedRestores returns the restores of the volumes of a service, or those of which it is the job.
+// UnfinishedRestores returns the restores of the volumes of a service, or the one of which it is the job.
 func UnfinishedRestores(snap *store.Snapshot, svc *modelv1.Service) (found []UnfinishedRestore) {
+	isMounted := func(name string) bool { return len(mountsInAnySlot(snap, svc, name)) > 0 }
 	for job := range snap.Services() {
 		template := withTemplate(snap, job).GetTemplate()
-		task := backupspec.TaskOf(template)
-		if task.Action != backupspec.Restore || job.GetRemoving() {
+		downloads := backupspec.Downloads(template)
+		names := slices.Sorted(maps.Keys(downloads))
+		if job.GetRemoving() || idOf(job.GetId()) != idOf(svc.GetId()) && !slices.ContainsFunc(names, isMounted) {
 			continue
 		}
-		mounts := maps.Collect(slotMounts(withTemplate(snap, svc), lookup.Slots(snap, svc)))
-		for _, m := range template.GetContainer().GetMounts() {
-			v := snap.VolumeByName(m.GetSource())
-			end := strings.LastIndex(v.GetName(), backupspec.DownloadInfix)
-			if end < 0 {
-				continue
+		r := UnfinishedRestore{Job: job.GetSpec().GetName(), Backup: backupspec.TaskOf(template).Backup, Names: names}
+		for _, name := range names {
+			if v := snap.VolumeByName(downloads[name]); v != nil {
+				r.Downloads = append(r.Downloads, v)
 			}
-			if name := v.GetName()[:end]; mounts[name] != nil || mounts[v.GetName()] != nil {
-				found = append(found, UnfinishedRestore{Job: job.GetSpec().GetName(), Backup: task.Backup, Name: name, Download: v})
-			}
+			r.Recorded = r.Recorded || snap.VolumeByName(name).GetReplacement().GetSource() == downloads[name]
+		}
+		if r.Recorded || len(r.Downloads) > 0 {
+			found = append(found, r)
 		}
 	}
 	return found

@@ -58,7 +58,7 @@ func TestAnOrdinaryVolumeAwaitsAPinOnlyForAJob(t *testing.T) {
 	})
 }
 
-func TestExplainShowsARestoreUntilItsDownloadHasTheName(t *testing.T) {
+func TestExplainShowsWhetherARestoreHasTakenEffect(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
 		const download, advice = "data_restore-1", "--to dev02 --backup aaaaaaaa;"
@@ -77,10 +77,18 @@ func TestExplainShowsARestoreUntilItsDownloadHasTheName(t *testing.T) {
 			}
 		}
 		w.mustReplace(func(r *replaceRequest) { r.Sources["data"] = download })
-		if got := w.FormatAnswer("db"); strings.Contains(got, advice) {
+		if got := w.FormatAnswer("db"); strings.Contains(got, "give it up") || !strings.Contains(got, "has taken effect") {
 			w.Errorf("explain after the restore: %s", got)
 		}
 	})
+}
+
+// save lets the next run of a daily job complete.
+func (w *restoreWorld) save() {
+	w.Settle(nil)
+	w.Pass(24 * time.Hour)
+	w.Settle(swarmtest.Ends(taskstate.Complete, ""))
+	w.Pass(time.Minute)
 }
 
 func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
@@ -90,16 +98,10 @@ func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
 		writer.Spec.Name = "sql"
 		w.Create(writer)
 		w.Create(resticJob("db"))
-		save := func() {
-			w.Settle(nil)
-			w.Pass(24 * time.Hour)
-			w.Settle(swarmtest.Ends(taskstate.Complete, ""))
-			w.Pass(time.Minute)
-		}
-		save()
+		w.save()
 		w.mustReplace()
 		w.wantBackup(true, "")
-		save()
+		w.save()
 		w.Pass(24 * time.Hour)
 		w.Settle(nil) // this run saves the rejected data, and ends after the pin
 		w.Pass(time.Minute)
@@ -111,7 +113,7 @@ func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
 		w.Pass(time.Minute)
 		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
 		w.wantBackup(true, "overdue-volume-backups")
-		save()
+		w.save()
 		w.wantBackup(true, "")
 	})
 }
@@ -132,5 +134,65 @@ func TestScalingUpNamesEachCopyThatItLeaves(t *testing.T) {
 		if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, want) {
 			w.Errorf("warnings %q, %v; want %q", got, err, want)
 		}
+	})
+}
+
+// wantAnswer checks that the explanation of the service db contains a text.
+func (w *restoreWorld) wantAnswer(want string) {
+	w.Helper()
+	w.Settle(nil)
+	if got := w.FormatAnswer("db"); !strings.Contains(got, want) {
+		w.Errorf("explain: %s; want %q", got, want)
+	}
+}
+
+func TestAReturnToAnEarlierStateMakesTheBackupOverdue(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.Create(resticJob("db"))
+		w.save()
+		w.add(92, "earlier", 3)
+		w.mustReplace(func(r *replaceRequest) { r.Node, r.Sources["data"] = "dev03", "earlier" })
+		w.wantAnswer("began before the restore or pin of data")
+		before := w.volume().GetBackup()
+		w.save()
+		if after := w.volume().GetBackup(); !before.GetOverdue() || after.GetOverdue() {
+			w.Errorf("backup %v, and after a run %v; want only the first overdue", before, after)
+		}
+	})
+}
+
+func TestExplainKeepsTheVolumesOfAServiceTogether(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.add(92, "wal", 3)
+		for _, req := range []*controlv1.CreateServiceRequest{plainService("data", 1), resticJob("saver")} {
+			c := req.GetTemplate().GetContainer()
+			wal := proto.CloneOf(c.GetMounts()[0])
+			wal.Source, wal.Target = "wal", "/data/wal"
+			c.Mounts = append(c.Mounts, wal)
+			w.Create(req)
+		}
+		w.Settle(nil)
+		w.loseHost()
+		w.wantAnswer("ctl volume restore --to NODE data wal")
+		w.mustReplace(hostOff)
+		w.wantAnswer("do the same with the others")
+	})
+}
+
+func TestAServiceWithoutReplicasAwaitsThePinsOfAllSlots(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.add(92, "data-2", 3)
+		w.Create(pinnedService("db", "data-{{.Task.Slot}}"))
+		if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data-2"}); err != nil {
+			w.Fatal(err)
+		}
+		if got := w.FormatAnswer("db"); strings.Contains(got, "unpinned") {
+			w.Errorf("explain with one replica: %s", got)
+		}
+		w.scale(0)
+		w.wantAnswer("volume data-2 was unpinned")
 	})
 }

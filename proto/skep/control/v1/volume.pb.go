@@ -127,7 +127,7 @@ type VolumeBackup struct {
 	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// Time since the start of its last completed run with the volume, in nanoseconds. Absent: none has completed.
 	Age *int64 `protobuf:"varint,2,opt,name=age,proto3,oneof" json:"age,omitempty"`
-	// Two scheduled times have passed without a completed run, the job has no schedule, or the volume was unpinned since.
+	// Two scheduled times have passed without a completed run, the job has no schedule, or that run can have saved other data.
 	Overdue       bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
