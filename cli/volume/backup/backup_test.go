@@ -139,13 +139,14 @@ func TestARestoreNamesTheBackupsThatItPassesOver(t *testing.T) {
 		change func(*restore)
 		want   []string
 	}{
-		"the same":     {func(*restore) {}, []string{latest}},
-		"newer backup": {func(r *restore) { r.backup = newer }, []string{unfinished}},
-		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, []string{latest, unfinished}},
-		"more volumes": {func(r *restore) { r.volumes = both }, []string{latest, unfinished}},
-		"other volume": {func(r *restore) { r.volumes = both[1:] }, []string{latest}},
-		"other store":  {func(r *restore) { r.repository = &repository{name: "offsite", api: r.api, jobs: r.jobs} }, []string{latest, unfinished}},
-		"a drill":      {func(r *restore) { r.backup, r.as = newer, "drill" }, nil},
+		"the same":            {func(*restore) {}, []string{latest}},
+		"newer backup":        {func(r *restore) { r.backup = newer }, []string{unfinished}},
+		"other node":          {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, []string{latest, unfinished}},
+		"more volumes":        {func(r *restore) { r.volumes = both }, []string{latest, unfinished}},
+		"newer backup of one": {func(r *restore) { r.backup, r.volumes = newer, []string{"wal", "files"} }, []string{"a newer backup: c,"}},
+		"other volume":        {func(r *restore) { r.volumes = both[1:] }, []string{latest}},
+		"other store":         {func(r *restore) { r.repository = &repository{name: "offsite", api: r.api, jobs: r.jobs} }, []string{latest, unfinished}},
+		"a drill":             {func(r *restore) { r.backup, r.as = newer, "drill" }, nil},
 	} {
 		r := first
 		tt.change(&r)
@@ -162,5 +163,13 @@ func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
 	got := r.template(backupspec.Task{}, nil, []*modelv1.Mount{volumeMount("new", "db")})
 	if len(got.GetContainer().GetMounts()) != 2 || fmt.Sprint(sourcesOf(got)) != "map[db:new]" {
 		t.Errorf("got %v, want the tmpfs and only the new volume", got)
+	}
+}
+
+func TestOnlyTheReplacedVolumeWasInUse(t *testing.T) {
+	t.Parallel()
+	r := restore{volumes: []string{"db"}}
+	for ref, want := range map[string]string{"dev03/db": "The data that was in use", "dev02/db-before-1": "The copy that node dev02 had"} {
+		expect(t, ref, r.describeKept(ref), nil, want+" stays as "+ref+".")
 	}
 }

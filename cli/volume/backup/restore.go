@@ -112,10 +112,17 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(check.GetSources())), "\n"))
 }
 
-// passedOver returns a warning for each other backup that the operator could mean: the latest, and that of an unfinished restore.
+// passedOver returns a warning for each other backup that the operator could mean: the latest with any of the volumes, and those
+// of unfinished restores.
 func (r *restore) passedOver(backups []backupspec.Backup) (warnings []string) {
-	if latest, _ := choose(backups, r.volumes, ""); latest.ID != r.backup.ID {
-		warnings = append(warnings, fmt.Sprintf("there is a newer backup: %s, of %s", shortID(latest), r.timeOf(latest)))
+	for _, b := range slices.Backward(backups) {
+		if b.ID == r.backup.ID {
+			break
+		}
+		if slices.ContainsFunc(r.volumes, func(volume string) bool { return slices.Contains(b.Volumes, volume) }) {
+			warnings = append(warnings, fmt.Sprintf("there is a newer backup: %s, of %s, with %s", shortID(b), r.timeOf(b), strings.Join(b.Volumes, ", ")))
+			break
+		}
 	}
 	for _, job := range r.supersededJobs() {
 		volumes := strings.Join(slices.Sorted(maps.Keys(backupspec.Downloads(job.GetTemplate()))), ", ")
@@ -256,7 +263,7 @@ func (r *restore) finish(ctx context.Context, d download) error {
 			r.removeJob(ctx, d.job)
 			s.Warnings(resp.GetWarnings())
 			for _, kept := range resp.GetKept() {
-				s.Info("The former data stays as %s.", kept)
+				s.Info("%s", r.describeKept(kept))
 			}
 			return nil
 		case resp.GetAwaited() != awaited:
@@ -267,4 +274,13 @@ func (r *restore) finish(ctx context.Context, d download) error {
 			return err
 		}
 	}
+}
+
+// describeKept says what the volume NODE/NAME has after the restore. The target node can have had an older copy than the replaced volume.
+func (r *restore) describeKept(ref string) string {
+	node, name, _ := strings.Cut(ref, "/")
+	if slices.Contains(r.volumes, name) {
+		return "The data that was in use stays as " + ref + "."
+	}
+	return "The copy that node " + node + " had stays as " + ref + "."
 }
