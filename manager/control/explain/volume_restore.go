@@ -24,7 +24,12 @@ func (e *explainer) unfinishedRestores(svc *modelv1.Service) {
 	for _, r := range volumes.UnfinishedRestores(e.snap, svc) {
 		subject := fmt.Sprintf("%s: the restore of %s from backup %.8s", svc.GetSpec().GetName(), strings.Join(r.Names, " and "), r.Backup)
 		if r.Recorded {
-			e.add(rankStopped, subject+" has taken effect, and its job is left", "ctl service rm "+r.Job, `the next task gets the restored data; "ctl volume ls" also lists the former data`)
+			e.add(rankStopped, subject+" has taken effect, and its job is left", "ctl service rm "+r.Job, `"ctl volume ls" also lists the former data`)
+			continue
+		}
+		if len(r.Downloads) == 0 { // the job has not started, or its volumes were unpinned since
+			e.add(rankStopped, subject+" has a job, but no download", "ctl service ps --no-trunc "+r.Job,
+				fmt.Sprintf(`if you still want it, and "ctl volume restore" has ended, repeat that with --backup %.8s; otherwise: ctl service rm %s`, r.Backup, r.Job))
 			continue
 		}
 		var downloads []string
@@ -43,22 +48,19 @@ func (e *explainer) unpinnedVolumes(svc *modelv1.Service) {
 		return
 	}
 	for _, name := range volumes.AwaitingPin(e.snap, svc) {
-		choose := phrase.PinCommand(name)
+		keep, choose := "", phrase.PinCommand(name)
 		if e.snap.VolumeByName(name) != nil {
-			choose = "ctl volume unpin " + name + "; " + choose
+			keep, choose = "if it has the right data: "+phrase.ConfirmPinCommand(name), "ctl volume unpin "+name+"; "+choose
 		}
-		steps := []string{
-			"if it has the right data: " + phrase.ConfirmPinCommand(name),
-			`to choose a copy that "ctl volume ls" lists, scale the service to 0, then: ` + choose,
-		}
+		steps := []string{keep, `to choose a copy that "ctl volume ls" lists, scale its services to 0, then: ` + choose}
 		e.add(rankStopped, fmt.Sprintf("%s: volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),
 			"ctl volume ls --size", append(steps, e.restoreHint(name)...)...)
 	}
 }
 
-// outdatedBackups adds the volumes of a job whose data an operator has chosen since its last run.
+// outdatedBackups adds the volumes of a job that were restored or pinned since its last run.
 func (e *explainer) outdatedBackups(job *modelv1.Service) {
-	if names, name := volumes.ChosenSinceBackup(e.snap, job), job.GetSpec().GetName(); len(names) > 0 {
+	if names, name := volumes.PinnedSinceBackup(e.snap, job), job.GetSpec().GetName(); len(names) > 0 {
 		e.add(rankNoted, fmt.Sprintf("%s: its last completed run began before the restore or pin of %s, and can have other data", name, strings.Join(names, " and ")),
 			"ctl volume ls --size", "if all its volumes have the right data, wait for the next run, or start one: ctl service update --force "+name)
 	}

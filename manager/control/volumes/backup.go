@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"bytes"
 	"maps"
 	"slices"
 	"strings"
@@ -40,7 +39,7 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
 			if saved[name] {
 				b.Age = new(max(0, snap.Now().UnixNano()-run.GetStartedAt()))
-				b.Overdue = b.GetOverdue() || isChosenSinceBackup(whole, name, job)
+				b.Overdue = b.GetOverdue() || isPinnedSince(whole.VolumeByName(name), run)
 			}
 			if snap.InScope(name) {
 				found[name] = newerBackup(found[name], b)
@@ -51,18 +50,15 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	return all
 }
 
-// ChosenSinceBackup returns the volumes of a job whose last backup can have data that an operator has rejected since, sorted.
-func ChosenSinceBackup(snap *store.Snapshot, job *modelv1.Service) []string {
-	names := slices.Sorted(maps.Keys(snapshotsOf(snap, job, job.GetTarget())))
-	return slices.DeleteFunc(names, func(name string) bool { return !isChosenSinceBackup(snap, name, job) })
+// PinnedSinceBackup returns the volumes of a job that are newer than its last backup, sorted.
+func PinnedSinceBackup(snap *store.Snapshot, job *modelv1.Service) []string {
+	names, run := slices.Sorted(maps.Keys(snapshotsOf(snap, job, job.GetTarget()))), servicemode.LastCompleted(job)
+	return slices.DeleteFunc(names, func(name string) bool { return !isPinnedSince(snap.VolumeByName(name), run) })
 }
 
-// isChosenSinceBackup reports whether an operator has chosen the data of a volume after the start of the last completed run of a
-// job, which can then have saved the rejected data. A restore on another node replaces a lost host, and rejects no data.
-func isChosenSinceBackup(snap *store.Snapshot, name string, job *modelv1.Service) bool {
-	v, run := snap.VolumeByName(name), servicemode.LastCompleted(job)
-	replacesHost := v.GetReplacement() != nil && !bytes.Equal(v.GetReplacement().GetFormerNode(), v.GetNode())
-	return run != nil && v.GetConfirmed() && !replacesHost && run.GetStartedAt() < v.GetMeta().GetCreatedAt()
+// isPinnedSince reports whether v was pinned or restored after the start of a run, which can then have saved other data. Both can be nil.
+func isPinnedSince(v *modelv1.Volume, run *modelv1.JobRun) bool {
+	return run != nil && run.GetStartedAt() < v.GetMeta().GetCreatedAt()
 }
 
 // snapshotsOf returns the names of the volumes of which a revision mounts snapshots in the first slots.
@@ -96,17 +92,18 @@ func newerBackup(a, b *controlv1.VolumeBackup) *controlv1.VolumeBackup {
 }
 
 // RestoreCommand returns the command that restores a volume, or "" if no job with the backup image has it. It includes the
-// other volumes of the job that were lost with the same node.
+// other volumes of its last backup.
 func RestoreCommand(snap *store.Snapshot, name string) string {
-	node := idOf(snap.VolumeByName(name).GetNode())
-	isSpared := func(other string) bool {
-		return other != name && (lookup.IsReady(snap.Node(node)) || idOf(snap.VolumeByName(other).GetNode()) != node)
-	}
 	for job := range snap.Services() {
 		hasImage := backupspec.HasImage(snap.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate())
-		if saved := snapshotsOf(snap, job, job.GetTarget()); hasImage && saved[name] {
-			return "ctl volume restore --to NODE " + strings.Join(slices.DeleteFunc(slices.Sorted(maps.Keys(saved)), isSpared), " ")
+		if !hasImage || !snapshotsOf(snap, job, job.GetTarget())[name] {
+			continue
 		}
+		names := []string{name}
+		if saved := snapshotsOf(snap, job, servicemode.LastCompleted(job).GetRevision()); saved[name] {
+			names = slices.Sorted(maps.Keys(saved))
+		}
+		return "ctl volume restore --to NODE " + strings.Join(names, " ")
 	}
 	return ""
 }

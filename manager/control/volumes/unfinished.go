@@ -51,7 +51,7 @@ func UnfinishedRestores(snap *store.Snapshot, svc *modelv1.Service) (found []Unf
 		template := withTemplate(snap, job).GetTemplate()
 		downloads := backupspec.Downloads(template)
 		names := slices.Sorted(maps.Keys(downloads))
-		if job.GetRemoving() || idOf(job.GetId()) != idOf(svc.GetId()) && !slices.ContainsFunc(names, isMounted) {
+		if len(names) == 0 || job.GetRemoving() || idOf(job.GetId()) != idOf(svc.GetId()) && !slices.ContainsFunc(names, isMounted) {
 			continue
 		}
 		r := UnfinishedRestore{Job: job.GetSpec().GetName(), Backup: backupspec.TaskOf(template).Backup, Names: names}
@@ -61,9 +61,7 @@ func UnfinishedRestores(snap *store.Snapshot, svc *modelv1.Service) (found []Unf
 			}
 			r.Recorded = r.Recorded || snap.VolumeByName(name).GetReplacement().GetSource() == downloads[name]
 		}
-		if r.Recorded || len(r.Downloads) > 0 {
-			found = append(found, r)
-		}
+		found = append(found, r)
 	}
 	return found
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -62,7 +63,6 @@ func TestExplainShowsWhetherARestoreHasTakenEffect(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
 		const download, advice = "data_restore-1", "--to dev02 --backup aaaaaaaa;"
-		w.add(92, download, 2)
 		w.Create(plainService("data", 0))
 		w.Create(pinnedService("other", "files"))
 		job := resticJob("loader")
@@ -70,6 +70,10 @@ func TestExplainShowsWhetherARestoreHasTakenEffect(t *testing.T) {
 		c.Args = []string{"restore", "--repository=s3:a.test/b", "--backup=" + strings.Repeat("a", 64)}
 		job.Spec.Schedule, c.Mounts[0].Source, c.Mounts[0].VolumeSnapshot = nil, download, nil
 		w.Create(job)
+		if got := w.FormatAnswer("db"); !strings.Contains(got, "has a job, but no download") {
+			w.Errorf("explain before the first task: %s", got)
+		}
+		w.add(92, download, 2)
 		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
 		for service, want := range map[string]bool{"db": true, "loader": true, "other": false} {
 			if got, _, _ := strings.Cut(w.FormatAnswer(service), "replicas is 0"); strings.Contains(got, advice) != want {
@@ -100,8 +104,9 @@ func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
 		w.Create(resticJob("db"))
 		w.save()
 		w.mustReplace()
-		w.wantBackup(true, "")
+		w.wantBackup(true, "overdue-volume-backups")
 		w.save()
+		w.wantBackup(true, "")
 		w.Pass(24 * time.Hour)
 		w.Settle(nil) // this run saves the rejected data, and ends after the pin
 		w.Pass(time.Minute)
@@ -166,13 +171,19 @@ func TestExplainKeepsTheVolumesOfAServiceTogether(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
 		w.add(92, "wal", 3)
-		for _, req := range []*controlv1.CreateServiceRequest{plainService("data", 1), resticJob("saver")} {
+		createWithWAL := func(req *controlv1.CreateServiceRequest) {
 			c := req.GetTemplate().GetContainer()
 			wal := proto.CloneOf(c.GetMounts()[0])
 			wal.Source, wal.Target = "wal", "/data/wal"
 			c.Mounts = append(c.Mounts, wal)
 			w.Create(req)
 		}
+		createWithWAL(resticJob("saver"))
+		if got := volumes.RestoreCommand(w.Snapshot(), "data"); !strings.HasSuffix(got, "NODE data") {
+			w.Errorf("got %q, want no other volume before its first backup", got)
+		}
+		w.save()
+		createWithWAL(plainService("data", 1))
 		w.Settle(nil)
 		w.loseHost()
 		w.wantAnswer("ctl volume restore --to NODE data wal")
