@@ -165,11 +165,3 @@ func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
 		t.Errorf("got %v, want the tmpfs and only the new volume", got)
 	}
 }
-
-func TestOnlyTheReplacedVolumeWasInUse(t *testing.T) {
-	t.Parallel()
-	r := restore{volumes: []string{"db"}}
-	for ref, want := range map[string]string{"dev03/db": "The data that was in use", "dev02/db-before-1": "The copy that node dev02 had"} {
-		expect(t, ref, r.describeKept(ref), nil, want+" stays as "+ref+".")
-	}
-}

@@ -263,7 +263,8 @@ func (r *restore) finish(ctx context.Context, d download) error {
 			r.removeJob(ctx, d.job)
 			s.Warnings(resp.GetWarnings())
 			for _, kept := range resp.GetKept() {
-				s.Info("%s", r.describeKept(kept))
+				node, _, _ := strings.Cut(kept, "/")
+				s.Info("The copy that node %s had stays as %s.", node, kept)
 			}
 			return nil
 		case resp.GetAwaited() != awaited:
@@ -274,13 +275,4 @@ func (r *restore) finish(ctx context.Context, d download) error {
 			return err
 		}
 	}
-}
-
-// describeKept says what the volume NODE/NAME has after the restore. The target node can have had an older copy than the replaced volume.
-func (r *restore) describeKept(ref string) string {
-	node, name, _ := strings.Cut(ref, "/")
-	if slices.Contains(r.volumes, name) {
-		return "The data that was in use stays as " + ref + "."
-	}
-	return "The copy that node " + node + " had stays as " + ref + "."
 }

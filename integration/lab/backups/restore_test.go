@@ -35,6 +35,7 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.typed("volume-backups", "## Undo a restore")
 	s.awaitNote("dev02", "second")
 	s.Must("dev01", "cat /var/lib/skep/volumes/db/_data/note", "first")
+	s.do("ctl volume rm dev01/db; ctl volume unpin db; ctl volume create --opt pin=true --node dev01 db", "volume db is now empty")
 }
 
 func TestARestoreDestroysNothing(t *testing.T) {

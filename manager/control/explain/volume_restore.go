@@ -27,8 +27,8 @@ func (e *explainer) unfinishedRestores(svc *modelv1.Service) {
 			e.add(rankStopped, subject+" has taken effect, and its job is left", "ctl service rm "+r.Job, `"ctl volume ls" also lists the former data`)
 			continue
 		}
-		if len(r.Downloads) == 0 { // the job has not started, or its volumes were unpinned since
-			e.add(rankStopped, subject+" has a job, but no download", "ctl service ps --no-trunc "+r.Job,
+		if len(r.Downloads) == 0 {
+			e.add(rankStopped, subject+" has a job, but no download: it has not begun, or its volumes were unpinned since", "ctl service ps --no-trunc "+r.Job,
 				fmt.Sprintf(`if you still want it, and "ctl volume restore" has ended, repeat that with --backup %.8s; otherwise: ctl service rm %s`, r.Backup, r.Job))
 			continue
 		}

@@ -16,11 +16,11 @@ func volumeBackups(snap *store.Snapshot) (found weaknesses) {
 		return nil
 	}
 	backups := volumes.Backups(snap)
-	for name, service := range volumes.Writers(snap) {
+	for name, writer := range volumes.Writers(snap) {
 		switch b := backups[name]; {
 		case b == nil:
-			create := command("ctl volume backup create --repository REPOSITORY --login SECRET --key-file FILE", []string{name})
-			found = append(found, weakness(name, "service "+service+" writes to it, and no job backs it up", create...)...)
+			create := command("ctl volume backup create --repository REPOSITORY --login SECRET --key-file FILE", writer.Volumes)
+			found = append(found, weakness(name, "service "+writer.Service+" writes to it, and no job backs it up", create...)...)
 		case b.Age == nil && !b.GetOverdue():
 			found = append(found, backupWeakness(name, b)...)
 		}

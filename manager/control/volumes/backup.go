@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"strings"
@@ -50,10 +51,12 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	return all
 }
 
-// PinnedSinceBackup returns the volumes of a job that are newer than its last backup, sorted.
+// PinnedSinceBackup returns the volumes of a job that are newer than its last backup, sorted. It omits those for which the job waits.
 func PinnedSinceBackup(snap *store.Snapshot, job *modelv1.Service) []string {
 	names, run := slices.Sorted(maps.Keys(snapshotsOf(snap, job, job.GetTarget()))), servicemode.LastCompleted(job)
-	return slices.DeleteFunc(names, func(name string) bool { return !isPinnedSince(snap.VolumeByName(name), run) })
+	return slices.DeleteFunc(names, func(name string) bool {
+		return snap.UnpinnedAt(name) != 0 || !isPinnedSince(snap.VolumeByName(name), run)
+	})
 }
 
 // isPinnedSince reports whether v was pinned or restored after the start of a run, which can then have saved other data. Both can be nil.
@@ -92,16 +95,19 @@ func newerBackup(a, b *controlv1.VolumeBackup) *controlv1.VolumeBackup {
 }
 
 // RestoreCommand returns the command that restores a volume, or "" if no job with the backup image has it. It includes the
-// other volumes of its last backup.
+// other volumes of its last backup that share its job and its node.
 func RestoreCommand(snap *store.Snapshot, name string) string {
 	for job := range snap.Services() {
 		hasImage := backupspec.HasImage(snap.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate())
-		if !hasImage || !snapshotsOf(snap, job, job.GetTarget())[name] {
+		mounted := snapshotsOf(snap, job, job.GetTarget())
+		if !hasImage || !mounted[name] {
 			continue
 		}
 		names := []string{name}
-		if saved := snapshotsOf(snap, job, servicemode.LastCompleted(job).GetRevision()); saved[name] {
-			names = slices.Sorted(maps.Keys(saved))
+		for _, other := range slices.Sorted(maps.Keys(snapshotsOf(snap, job, servicemode.LastCompleted(job).GetRevision()))) {
+			if other != name && mounted[other] && bytes.Equal(snap.VolumeByName(other).GetNode(), snap.VolumeByName(name).GetNode()) {
+				names = append(names, other)
+			}
 		}
 		return "ctl volume restore --to NODE " + strings.Join(names, " ")
 	}
@@ -118,18 +124,40 @@ func addBackups(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 	}
 }
 
-// Writers returns a service that writes to it for each pinned volume with data, both by name. Jobs do not count.
-func Writers(snap *store.Snapshot) map[string]string {
-	writers := make(map[string]string)
+// A Writer is a service that writes to a pinned volume.
+type Writer struct {
+	Service string
+	// Volumes are all to which the same task writes, sorted. A backup must have them at one moment.
+	Volumes []string
+}
+
+// Writers returns a writer for each pinned volume with data, by its name. Jobs do not count.
+func Writers(snap *store.Snapshot) map[string]Writer {
+	writers := make(map[string]Writer)
 	for svc := range snap.Services() {
 		if svc.GetRemoving() || svc.GetSpec().GetReplicated() == nil {
 			continue
 		}
-		for name, m := range slotMounts(withTemplate(snap, svc), lookup.Slots(snap, svc)) {
-			if !m.GetReadOnly() && snap.VolumeByName(name).GetUsed() {
-				writers[name] = svc.GetSpec().GetName()
+		view := withTemplate(snap, svc)
+		for slot := range lookup.Slots(snap, svc) {
+			names := writtenVolumes(snap, view, slot)
+			for _, name := range names {
+				if len(names) >= len(writers[name].Volumes) {
+					writers[name] = Writer{svc.GetSpec().GetName(), names}
+				}
 			}
 		}
 	}
 	return writers
+}
+
+// writtenVolumes returns the pinned volumes with data to which a slot writes, sorted.
+func writtenVolumes(snap *store.Snapshot, svc *controlv1.ServiceView, slot uint64) (names []string) {
+	for name, m := range slotMounts(svc, slices.Values([]uint64{slot})) {
+		if !m.GetReadOnly() && snap.VolumeByName(name).GetUsed() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

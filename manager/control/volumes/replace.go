@@ -203,7 +203,7 @@ func (s *Server) askRename(ctx context.Context, v *modelv1.Volume, prepare bool)
 	case errdefs.IsAborted(err):
 		hint := "fix that on the node; the managers then finish the restore"
 		if prepare {
-			hint = "fix that, or restore to another node or with --as NAME"
+			hint = "try again; if the cause stays, fix it, or restore to another node or with --as NAME"
 		}
 		err = refuseReplacement(v.GetName(), hint, "node %s: %v", volumeNode(s.snapshot(), v), err)
 	case errdefs.IsFailedPrecondition(err):

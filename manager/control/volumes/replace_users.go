@@ -78,7 +78,7 @@ func (r *replacement) checkUser(snap *store.Snapshot, t *store.Task, name string
 			snap.Service(t.Service).GetSpec().GetName(), display.NodeName(r.node))
 	}
 	service := snap.Service(t.Service).GetSpec().GetName()
-	return refuseReplacement(name, "its data is not lost; to go back to the backup anyway, first run: ctl service scale "+service+"=0",
+	return refuseReplacement(name, "unless its host has just failed, its data is not lost; to go back to the backup anyway, first run: ctl service scale "+service+"=0",
 		"it is in use by task %s of service %s on node %s, which is ready", t.ID.Short(), service, display.NodeName(snap.Node(t.Node)))
 }
 

@@ -1,11 +1,13 @@
 package volumes
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,6 +33,14 @@ func AwaitingPin(snap *store.Snapshot, svc *modelv1.Service) (names []string) {
 		}
 	}
 	return names
+}
+
+// emptyPinWarnings returns a warning if an empty volume of n takes the place of an unpinned one. snap does not have the pin yet.
+func emptyPinWarnings(snap *store.Snapshot, v *modelv1.NodeVolume, n *modelv1.Node) []string {
+	if snap.UnpinnedAt(v.GetName()) == 0 || !v.GetUnused() || v.GetOptions()["device"] != "" {
+		return nil
+	}
+	return []string{fmt.Sprintf(`volume %s is now empty, because node %s had no copy; to choose one that "ctl volume ls --size" lists, unpin it again`, v.GetName(), display.NodeName(n))}
 }
 
 // An UnfinishedRestore is a restore whose command has not removed its job.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestExplainLeadsFromAForgottenPinToTheFormerData(t *testing.T) {
@@ -167,28 +168,33 @@ func TestAReturnToAnEarlierStateMakesTheBackupOverdue(t *testing.T) {
 	})
 }
 
+// createWithWAL creates a service that mounts the volume wal like its first one.
+func (w *restoreWorld) createWithWAL(req *controlv1.CreateServiceRequest) {
+	c := req.GetTemplate().GetContainer()
+	wal := proto.CloneOf(c.GetMounts()[0])
+	wal.Source, wal.Target = "wal", "/data/wal"
+	c.Mounts = append(c.Mounts, wal)
+	w.Create(req)
+}
+
 func TestExplainKeepsTheVolumesOfAServiceTogether(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
 		w.add(92, "wal", 3)
-		createWithWAL := func(req *controlv1.CreateServiceRequest) {
-			c := req.GetTemplate().GetContainer()
-			wal := proto.CloneOf(c.GetMounts()[0])
-			wal.Source, wal.Target = "wal", "/data/wal"
-			c.Mounts = append(c.Mounts, wal)
-			w.Create(req)
-		}
-		createWithWAL(resticJob("saver"))
+		w.createWithWAL(resticJob("saver"))
 		if got := volumes.RestoreCommand(w.Snapshot(), "data"); !strings.HasSuffix(got, "NODE data") {
 			w.Errorf("got %q, want no other volume before its first backup", got)
 		}
 		w.save()
-		createWithWAL(plainService("data", 1))
+		w.createWithWAL(plainService("data", 1))
 		w.Settle(nil)
 		w.loseHost()
 		w.wantAnswer("ctl volume restore --to NODE data wal")
 		w.mustReplace(hostOff)
 		w.wantAnswer("do the same with the others")
+		if got := volumes.RestoreCommand(w.Snapshot(), "wal"); !strings.HasSuffix(got, "NODE wal") {
+			w.Errorf("got %q, want it to spare the restored volume", got)
+		}
 	})
 }
 
@@ -206,4 +212,30 @@ func TestAServiceWithoutReplicasAwaitsThePinsOfAllSlots(t *testing.T) {
 		w.scale(0)
 		w.wantAnswer("volume data-2 was unpinned")
 	})
+}
+
+func TestTheCheckAdvisesOneBackupForTheVolumesOfATask(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.add(92, "wal", 3)
+		w.createWithWAL(plainService("data", 1))
+		resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{Advisory: []string{"volume-backups"}})
+		if err != nil || strings.Count(resp.String(), "--key-file FILE data wal") != 2 {
+			w.Errorf("got %v, %v; want the same command for both volumes", resp, err)
+		}
+	})
+}
+
+func TestAnUndoOnANodeWithoutACopyWarns(t *testing.T) {
+	t.Parallel()
+	for node, want := range map[string]bool{"dev01": true, "dev03": false} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: num(92).Bytes(), Unused: true}} // as the node creates it
+			w.unpin()
+			resp, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: node, Options: map[string]string{"pin": "true"}})
+			if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || strings.Contains(got, "is now empty") != want {
+				w.Errorf("%s: warnings %q, %v", node, got, err)
+			}
+		})
+	}
 }

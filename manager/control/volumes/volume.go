@@ -90,7 +90,8 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		if err := s.pinVolume(ctx, msg, n, resp.GetVolume()); err != nil {
 			return nil, err
 		}
-		warnings = slices.Concat(warnings, ownVolumeWarnings(s.snapshot(), mount.GetSource()), continuingJobWarnings(snap, mount.GetSource(), n))
+		warnings = slices.Concat(warnings, emptyPinWarnings(snap, resp.GetVolume(), n),
+			ownVolumeWarnings(s.snapshot(), mount.GetSource()), continuingJobWarnings(snap, mount.GetSource(), n))
 	}
 	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
 }
