@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/internal/textfile"
@@ -69,9 +68,8 @@ func runUnlockCommand(ctx context.Context, line string, env []string) (sealed.Se
 // errorLine formats the last line of the command's error output as a suffix for an error. It
 // returns "" if the output may contain the key.
 func errorLine(output []byte) string {
-	line := subprocess.LastLine(output)
-	if line == "" || sealed.MayContainUnlockKey(output) {
+	if sealed.MayContainUnlockKey(output) {
 		return ""
 	}
-	return ": " + phrase.ErrorOutput(line)
+	return subprocess.LastLine(output).Suffix()
 }

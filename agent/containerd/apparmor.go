@@ -41,7 +41,7 @@ func profileText() (string, error) {
 	}
 	body, closed := strings.CutSuffix(strings.TrimSpace(text), "}")
 	if !closed {
-		return "", fmt.Errorf("containerd's profile ends in %q, want a closing brace", subprocess.LastLine([]byte(text)))
+		return "", fmt.Errorf("containerd's profile ends in %q, want a closing brace", body[strings.LastIndexByte(body, '\n')+1:])
 	}
 	return body + stackedLabelRules + "}\n", nil
 }
@@ -56,7 +56,7 @@ func replaceProfile(ctx context.Context) error {
 		Args: []string{"apparmor_parser", "--skip-cache", "--replace"}, Stdin: text, Timeout: parserTimeout, MaxOutput: 1 << 20,
 	})
 	if err != nil {
-		return fmt.Errorf("load the AppArmor profile %s: %w: %s", appArmorProfile, err, subprocess.LastLine(out.Stderr))
+		return fmt.Errorf("load the AppArmor profile %s: %w%s", appArmorProfile, err, subprocess.LastLine(out.Stderr).Suffix())
 	}
 	return nil
 }

@@ -107,7 +107,7 @@ func parseHelperAnswer(data []byte) (user string, secret sealed.Secret, err erro
 // print errors to the standard output. It returns "" if the helper has printed a secret.
 func helperMessage(out subprocess.Output, env []string) string {
 	line := subprocess.LastLine(out.Stderr)
-	if line == "" {
+	if line.IsEmpty() {
 		line = subprocess.LastLine(out.Stdout)
 	}
 	printed := string(out.Stdout) + "\n" + string(out.Stderr) // line can have a part of a secret
@@ -115,8 +115,8 @@ func helperMessage(out subprocess.Output, env []string) string {
 		name, value, _ := strings.Cut(variable, "=")
 		return secretName.MatchString(name) && value != "" && strings.Contains(printed, value)
 	})
-	if line == "" || secret {
+	if secret {
 		return ""
 	}
-	return fmt.Sprintf(": %q", line)
+	return line.Suffix()
 }

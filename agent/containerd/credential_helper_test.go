@@ -94,7 +94,7 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 		{"both have an expired login", `echo '{"Username":"bee","Secret":"wax"}'`, expired, `--with-registry-auth SERVICE"; the login from the credential helper docker-credential-bee of the node is refused too`},
 		{"the service has a login for another registry", beeAnswer, &modelv1.RegistryAuth{Registry: "other.test", Username: "wasp", Password: []byte("wax")}, ""},
 		{"no login", "echo credentials not found in native keychain; exit 1", nil, "refuses access without credentials: no such repository, or it is private; the credential helper docker-credential-bee of the node has no login for it"},
-		{"an error", "echo starting; echo no instance role; exit 1", nil, "credential helper docker-credential-bee for registry " + host + `: exit status 1: "no instance role"`},
+		{"an error", "echo starting; echo no instance role; exit 1", nil, "credential helper docker-credential-bee for registry " + host + `: exit status 1: error output "no instance role"`},
 		{"an error with a secret", `echo "bad key $AWS_SECRET_ACCESS_KEY"; exit 1`, nil, "docker-credential-bee for registry " + host + ": exit status 1"},
 		{"an error with the password of the proxy", `echo "no answer from $https_proxy" >&2; exit 1`, nil, "docker-credential-bee for registry " + host + ": exit status 1"},
 		{"an answer in the error output", `echo '{"username":"bee","secret":"pollen"}' >&2; exit 1`, nil, ": exit status 1"},

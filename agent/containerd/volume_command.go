@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/snapshot"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/subprocess"
 )
 
@@ -35,7 +34,7 @@ func (r *snapshotRun) takeByCommand(ctx context.Context, s volumeSnapshot) error
 		return nil
 	case errors.Is(err, snapshot.ErrNoSpace):
 		return fmt.Errorf("%w; %s, or %s and use --snapshot freeze", err, freeSpace, useReflinks)
-	case line != "":
+	case !line.IsEmpty():
 		return fmt.Errorf("%w: %s", err, line)
 	}
 	return fmt.Errorf("%w; the command must print a tar archive, try it with ctl exec", err)
@@ -90,8 +89,8 @@ func (o *outputEnd) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (o *outputEnd) lastLine() string {
+func (o *outputEnd) lastLine() subprocess.Line {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return rpc.OneLine(subprocess.LastLine(o.data), outputEndSize)
+	return subprocess.LastLine(o.data)
 }

@@ -141,8 +141,8 @@ func (h *snapshotHost) namesCauses() {
 	fails(byFreeze, "its data is missing")
 	_, writer := h.writer("true")
 	fails(&modelv1.VolumeSnapshot{Method: volumespec.SnapshotFreeze, MaxPause: 1}, "raise --max-pause")
-	fails(byCommand("busybox tar c -C /v .; busybox seq 9999 >&2; echo no WAL >&2; exit 3"), "code 3: no WAL")
-	fails(byCommand("echo nothing to do >&2"), "no complete tar archive: nothing to do")
+	fails(byCommand("busybox tar c -C /v .; busybox seq 9999 >&2; echo no WAL >&2; exit 3"), `code 3: error output "no WAL"`)
+	fails(byCommand("echo nothing to do >&2"), `no complete tar archive: error output "nothing to do"`)
 	fails(byCommand("busybox yes"), "no complete tar archive")
 	h.team = &modelv1.TeamSpec{Name: "shop", Stacks: []string{"shop"}}
 	fails(byFreeze, "outside of team shop")

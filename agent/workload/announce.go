@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/moby/sys/signal"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/subprocess"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
@@ -17,8 +17,8 @@ import (
 const (
 	// commandTimeout limits the command of a service. After it, the command is killed and has failed.
 	commandTimeout = 30 * time.Second
-	// maxCommandOutput limits how much of its output a fault has, in bytes.
-	maxCommandOutput = 200
+	// maxCommandOutput limits how much of its output is kept, in bytes. A fault has the last line of that.
+	maxCommandOutput = 4 << 10
 )
 
 // announce runs the reload command of a task and sends its signal, after its files have changed. It skips a container that is not running.
@@ -61,7 +61,7 @@ func runCommand(ctx context.Context, container exec.Controller, line string) err
 	case err != nil:
 		return err
 	case exit.Code != 0:
-		return fmt.Errorf("its command has ended with %d: %q", exit.Code, strings.TrimSpace(output.String()))
+		return fmt.Errorf("its command has ended with %d%s", exit.Code, subprocess.LastLine([]byte(output.String())).Suffix())
 	}
 	return nil
 }

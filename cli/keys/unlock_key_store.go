@@ -14,7 +14,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/durable"
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 )
@@ -140,8 +139,8 @@ func (c UnlockKeyCommand) Store(ctx context.Context, keys []string) error {
 		}
 		err = errors.New("it has not read all of its standard input, which has the key")
 	}
-	if line := subprocess.LastLine(out.Stderr); line != "" && !sealed.MayContainUnlockKey(out.Stderr) {
-		return fmt.Errorf("--unlock-key-command: %w: %s", err, phrase.ErrorOutput(line))
+	if !sealed.MayContainUnlockKey(out.Stderr) {
+		err = fmt.Errorf("%w%s", err, subprocess.LastLine(out.Stderr).Suffix())
 	}
 	return fmt.Errorf("--unlock-key-command: %w", err)
 }

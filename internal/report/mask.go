@@ -1,6 +1,8 @@
 package report
 
 import (
+	"encoding/json"
+	"fmt"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -8,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 
 	"github.com/skep-project/skep/internal/phrase"
 )
@@ -40,6 +43,8 @@ var shapes = []*regexp.Regexp{
 	regexp.MustCompile(`--[\w-]*` + secretName + ` +` + quotedOrWord),
 	// The command and the output of health checks, the output of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
 	regexp.MustCompile(phrase.QuotePattern),
+	// Older nodes quote the output of the commands of snapshots and identities in these forms.
+	regexp.MustCompile(`its command (?:exited with code|has ended with) \d+: (.+)`),
 }
 
 // longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.
@@ -71,10 +76,40 @@ func (m *Mask) AddWhole(value string) {
 	if _, err := netip.ParseAddr(value); err == nil || len(value) < minValue { // a report is useless without addresses
 		return
 	}
-	quoted := strconv.Quote(value)
-	for _, form := range slices.Compact([]string{value, quoted[1 : len(quoted)-1], url.QueryEscape(value)}) {
+	for _, form := range Encodings(value) {
 		m.values.add(form)
 	}
+}
+
+// Encodings returns a value, and the forms in which programs repeat it: in the quotes of Go and JSON, and in the parts of a URL.
+// No form is shorter than the value.
+func Encodings(value string) []string {
+	inQuotes := func(quoted string) string { return quoted[1 : len(quoted)-1] }
+	asJSON, _ := json.Marshal(value) // never fails for a string
+	query, ascii := url.QueryEscape(value), asciiJSON(value)
+	forms := []string{
+		value, inQuotes(strconv.Quote(value)), inQuotes(string(asJSON)), ascii, strings.ReplaceAll(ascii, "/", `\/`),
+		query, strings.ReplaceAll(query, "+", "%20"), url.PathEscape(value), url.User(value).String(),
+	}
+	slices.Sort(forms)
+	return slices.Compact(forms)
+}
+
+// asciiJSON escapes a text as the JSON encoders of Python and PHP do: all but printable ASCII, and not the characters of HTML.
+func asciiJSON(text string) string {
+	const special, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
+	var out []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		switch i := strings.IndexRune(special, rune(unit)); {
+		case i >= 0:
+			out = append(out, '\\', letters[i])
+		case unit < ' ' || unit > '~':
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		default:
+			out = append(out, byte(unit))
+		}
+	}
+	return string(out)
 }
 
 // AddVariables adds the values of variables in the form NAME=VALUE.
@@ -115,12 +150,27 @@ func (m *Mask) Apply(text string) string {
 			hide(at[0], at[1])
 		}
 	}
+	m.findValues(text, hidden)
+	return replaceHidden(text, hidden)
+}
+
+// ApplyValues returns text without the values that were added. Unlike [Mask.Apply], it keeps what only looks like a secret, so
+// that an error stays useful to the operator who must act on it.
+func (m *Mask) ApplyValues(text string) string {
+	hidden := make([]bool, len(text))
+	m.findValues(text, hidden)
+	return replaceHidden(text, hidden)
+}
+
+// findValues marks the bytes of text that belong to a value.
+func (m *Mask) findValues(text string, hidden []bool) {
 	for i := range len(text) {
 		if n := m.values.match(text[i:]); n > 0 && !m.public[text[i:i+n]] {
-			hide(i, i+n)
+			for at := i; at < i+n; at++ {
+				hidden[at] = true
+			}
 		}
 	}
-	return replaceHidden(text, hidden)
 }
 
 // taskError matches the error in a log line about a task or a container, as text or JSON. The first group is the part before it.

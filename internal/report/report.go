@@ -97,11 +97,8 @@ func journal(ctx context.Context, since time.Time) File {
 // run returns the whole lines that a program prints. The rest of a cut line could be a secret that the mask does not recognize.
 func run(ctx context.Context, name string, args ...string) File {
 	out, err := subprocess.Run(ctx, subprocess.Program{Args: args, Timeout: programTimeout, MaxOutput: MaxFile})
-	if line := subprocess.LastLine(out.Stderr); err != nil && line != "" {
-		err = fmt.Errorf("%w: %s", err, line)
-	}
 	if err != nil {
-		err = fmt.Errorf("%s: %w", args[0], err)
+		err = fmt.Errorf("%s: %w%s", args[0], err, subprocess.LastLine(out.Stderr).Suffix())
 	}
 	text := string(out.Stdout)
 	return File{Name: name, Text: text[:strings.LastIndexByte(text, '\n')+1], Err: err}

@@ -29,6 +29,8 @@ func TestSecretsWithAKnownFormAreMasked(t *testing.T) {
 		"task failed: unhealthy: what it printed\nnext":                         "task failed: unhealthy: ***\nnext",
 		`err="exit status 1" error_output="what it printed"`:                    `err="exit status 1" error_output=***`,
 		`ctl: daemon: unexpected argument "honey"`:                              `ctl: daemon: unexpected argument ***`,
+		"snapshot of db: its command exited with code 1: login as shop/honey":   "snapshot of db: its command exited with code 1: ***",
+		`its command has ended with 1: "login as shop/honey"`:                   "its command has ended with 1: ***",
 		"hook T0123/B0456/aBcDeFgH0123456789xyz failed":                         "hook *** failed",
 		"node aafxassx3u1qhkhg9y96rbf1b at 10.0.0.1:2377 is down":               "node aafxassx3u1qhkhg9y96rbf1b at 10.0.0.1:2377 is down",
 		"image r.test/app@sha256:" + strings.Repeat("a1", 32):                   "image r.test/app@sha256:" + strings.Repeat("a1", 32),

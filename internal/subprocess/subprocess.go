@@ -4,11 +4,10 @@
 // The program gets only the given environment. It has a time limit, which ends its child processes as well,
 // and a limit for its output. The callers decode the output.
 //
-// Invariant: no error quotes the standard output.
+// Invariants: no error quotes the standard output. A message quotes what a program has printed only through a [Line].
 package subprocess
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,8 +26,6 @@ const (
 	outputWait = time.Second
 	// maxErrors limits how much of the error output is kept, in bytes.
 	maxErrors = 4 << 10
-	// maxLine limits the result of LastLine, in bytes.
-	maxLine = 200
 )
 
 // watchdog is a script that runs its arguments, and kills its process group after $0 seconds.
@@ -116,15 +113,4 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 		return fits, io.ErrShortWrite
 	}
 	return len(p), nil
-}
-
-// LastLine returns the last line of an output for an error, shortened to 200 bytes of valid UTF-8. It
-// returns "" for an empty output.
-func LastLine(output []byte) string {
-	text := strings.ToValidUTF8(string(bytes.TrimSpace(output)), "?")
-	line := text[strings.LastIndexByte(text, '\n')+1:]
-	if len(line) > maxLine {
-		line = strings.ToValidUTF8(line[:maxLine], "") + "…"
-	}
-	return line
 }

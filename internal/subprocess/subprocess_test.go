@@ -57,7 +57,7 @@ func TestLastLineIsShortAndValid(t *testing.T) {
 		strings.Repeat("é", 101):       strings.Repeat("é", 100) + "…",
 		"a" + strings.Repeat("é", 100): "a" + strings.Repeat("é", 99) + "…",
 	} {
-		if got := LastLine([]byte(output)); got != want {
+		if got := LastLine([]byte(output)).text; got != want {
 			t.Errorf("%q: %q, want %q", output, got, want)
 		}
 	}

@@ -97,10 +97,8 @@ func (v *Verifier) run(ctx context.Context, req request) (resp response, err err
 		return resp, err
 	}
 	out, err := subprocess.Run(ctx, subprocess.Program{Args: []string{path}, Stdin: string(input), Timeout: timeout, MaxOutput: maxOutput, Isolated: os.Geteuid() == 0})
-	if said := subprocess.LastLine(out.Stderr); err != nil && said != "" {
-		return resp, fmt.Errorf("%w: %q", err, said)
-	} else if err != nil {
-		return resp, err
+	if err != nil {
+		return resp, fmt.Errorf("%w%s", err, subprocess.LastLine(out.Stderr).Suffix())
 	}
 	err = json.Unmarshal(out.Stdout, &resp)
 	return resp, err

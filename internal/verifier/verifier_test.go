@@ -83,7 +83,7 @@ func TestAnUnusableRootIsAnInvalidArgument(t *testing.T) {
 
 func TestAFailureOfTheProgramVerifiesNothing(t *testing.T) {
 	for script, want := range map[string]string{
-		"echo out of memory >&2; exit 2": `exit status 2: "out of memory"`, "echo '{}'": "0 results for 1 signatures", "echo text": "invalid character", "": "neither in",
+		"echo out of memory >&2; exit 2": `exit status 2: error output "out of memory"`, "echo '{}'": "0 results for 1 signatures", "echo text": "invalid character", "": "neither in",
 	} {
 		if useScript(t, script); script == "" {
 			t.Setenv("PATH", "")

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/manager/backup/seal"
 	"github.com/skep-project/skep/manager/store"
@@ -51,9 +50,9 @@ func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (s
 	name := fmt.Sprintf("skep-%s-%s.backup", cluster.Short(), about.At.UTC().Format("20060102T150405Z"))
 	if output, err := c.run(ctx, name, file); err != nil {
 		if ctx.Err() == nil {
-			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), slog.String(phrase.ErrorOutputKey, output))
+			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), output.Attr())
 		}
-		if output != "" {
+		if !output.IsEmpty() {
 			err = fmt.Errorf("%w (its output is in the log of that daemon)", err)
 		}
 		return 0, fmt.Errorf("backup command: %w", err)
@@ -87,10 +86,10 @@ func encrypt(snap *store.Snapshot, about About) ([]byte, error) {
 
 // run runs the command and returns the last line of its error output. A command that has not read the whole file fails.
 // A small file fits into the pipe, so only the bytes that are left there show that.
-func (c Command) run(ctx context.Context, name string, file []byte) (output string, err error) {
+func (c Command) run(ctx context.Context, name string, file []byte) (output subprocess.Line, err error) {
 	r, w, err := os.Pipe()
 	if err != nil {
-		return "", err
+		return output, err
 	}
 	var writing sync.WaitGroup
 	defer writing.Wait()
