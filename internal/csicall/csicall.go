@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -17,6 +16,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/status"
 
+	"github.com/skep-project/skep/internal/report"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -70,13 +70,21 @@ func SlowFault(method string) string {
 	return fmt.Sprintf("%s: the driver has not answered for more than %s", method, Slow)
 }
 
-// hide replaces the longest secret first, because it can contain a shorter one.
+// hide replaces the secrets, their parts and their encoded forms.
 func hide(text string, secrets []string) string {
-	for _, secret := range slices.SortedFunc(slices.Values(secrets), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
+	var mask report.Mask
+	var forms []string
+	for _, secret := range secrets {
 		if secret = strings.TrimSpace(secret); secret != "" {
-			quoted := strconv.Quote(secret)
-			text = strings.NewReplacer(quoted[1:len(quoted)-1], "***", secret, "***").Replace(text)
+			mask.Add(secret)
+			forms = append(forms, report.Encodings(secret)...)
 		}
+	}
+	text = mask.ApplyValues(text)
+	// A mask ignores short values and addresses. The longest form comes first, because it can contain a shorter one.
+	slices.SortFunc(forms, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
+	for _, form := range forms {
+		text = strings.ReplaceAll(text, form, report.Masked)
 	}
 	return volumespec.HidePasswords(text)
 }

@@ -34,3 +34,26 @@ func TestPausesDoubleFromHalfASecondToFiveMinutes(t *testing.T) {
 		}
 	}
 }
+
+func TestAFaultHasNoSecretInAnyEncoding(t *testing.T) {
+	secrets := csicall.Secrets(map[string]string{
+		"key": `a&b <ö>/"c`, "pin": "1 &2", "login": "shop:h0ney-comb@store", "server": "192.0.2.7", "user": "shop",
+	}, nil)
+	for name, quoted := range map[string]string{
+		"JSON of Go":                 `a\u0026b \u003cö\u003e/\"c`,
+		"JSON of Python":             `a&b <\u00f6>/\"c`,
+		"JSON of PHP":                `a&b <\u00f6>\/\"c`,
+		"the query of a URL":         "a%26b+%3C%C3%B6%3E%2F%22c",
+		"the path of a URL":          "a&b%20%3C%C3%B6%3E%2F%22c",
+		"the strict form of a URL":   "a%26b%20%3C%C3%B6%3E%2F%22c",
+		"a short value in a URL":     "1+%262",
+		"a part of a value":          "h0ney-comb",
+		"a value that has a shorter": "shop%3Ah0ney-comb%40store",
+		"an address":                 "192.0.2.7",
+	} {
+		const want = "Call: invalid token: got *** from the node"
+		if got := csicall.Fault("Call", errors.New("invalid token: got "+quoted+" from the node"), secrets); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
