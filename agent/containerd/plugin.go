@@ -120,13 +120,16 @@ func withNodePluginRights(dir string) oci.SpecOpts {
 		oci.WithMounts(shared), withRootPropagation(shared))
 }
 
+// socketDir returns the directory of the host in which a plugin listens.
+func (c *controller) socketDir() string { return filepath.Join(c.taskDir(c.ContainerID()), pluginDir) }
+
 // withPluginSocket gives a plugin a directory of its own in which each user can listen. Only root can enter the one above.
 func (c *controller) withPluginSocket() oci.SpecOpts {
 	return func(_ context.Context, _ oci.Client, _ *containers.Container, s *specs.Spec) error {
 		if !isPlugin(c.spec.Template.GetContainer()) {
 			return nil
 		}
-		dir := filepath.Join(c.taskDir(c.ContainerID()), pluginDir)
+		dir := c.socketDir()
 		s.Mounts = append(s.Mounts, specs.Mount{
 			Type: "bind", Source: dir, Destination: pluginDir, Options: []string{"bind", "rprivate", "rw", "nosuid", "nodev", "noexec"},
 		})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,17 +18,23 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-project/skep/agent/containerd/containerinit"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/idmap"
+	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A container with private users joins a user namespace that the agent creates together with its network namespace. Its image,
 // volumes and bind mounts are id-mapped, so their files have the same owners on the disk as without that namespace.
+//
+// The container's root owns each file of root in an id-mapped mount, and with SYS_ADMIN it can make a read-only mount writable.
+// So only the mounts of the service and the task's own files are mapped. Other files of the host, such as the node's ctl and
+// the libraries of a device, have the overflow id.
 
 const useHostUsers = `use "--userns host"`
 
@@ -82,7 +90,7 @@ func (c *controller) namespaceCreator() (exec.NamespaceCreator, error) {
 	if ids == nil {
 		return nil, taskstate.Reject(errors.New("the file with the user ids of the container is lost"))
 	}
-	return func(path string) error { return userns.Create(ids, c.usernsPath(c.ContainerID()), path) }, nil
+	return func(netns string) error { return userns.Create(ids, c.usernsPath(c.ContainerID()), netns) }, nil
 }
 
 func ociMappings(ids idmap.Map) (out []specs.LinuxIDMapping) {
@@ -100,8 +108,24 @@ func mappedSnapshot(ids idmap.Map) []snapshots.Opt {
 	return []snapshots.Opt{client.WithUserNSRemapperLabels(ociMappings(ids), ociMappings(ids))}
 }
 
+// A binding identifies a bind mount. The source alone does not, because a service can also mount the node's ctl itself.
+type binding struct{ source, target string }
+
+// ownMounts returns the mounts whose owners are mapped: those of the service, and the task's own image volumes, files and
+// directory for a plugin's socket.
+func (c *controller) ownMounts(tmpl *modelv1.TaskTemplate, imageVolumes, files []specs.Mount) map[binding]bool {
+	own := map[binding]bool{{c.socketDir(), pluginDir}: true}
+	for _, m := range tmpl.GetContainer().GetMounts() {
+		own[binding{m.GetSource(), path.Clean(m.GetTarget())}] = true
+	}
+	for _, m := range slices.Concat(imageVolumes, files) {
+		own[binding{m.Source, m.Destination}] = true
+	}
+	return own
+}
+
 // withUserNamespace makes the container join its user namespace. It must follow the options for the user and all mounts.
-func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) oci.SpecOpts {
+func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume, own map[binding]bool) oci.SpecOpts {
 	return func(_ context.Context, _ oci.Client, _ *containers.Container, s *specs.Spec) error {
 		if ids == nil {
 			return nil
@@ -110,12 +134,31 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) 
 		s.Linux.UIDMappings, s.Linux.GIDMappings = ociMappings(ids), ociMappings(ids)
 		limitPingGroups(s.Linux.Sysctl, ids)
 		for i := range s.Mounts {
-			if err := c.mapMount(&s.Mounts[i], volumes); err != nil {
+			var err error
+			switch m := &s.Mounts[i]; {
+			case m.Type == "proc" && c.spec.Exclusive:
+				*m = specs.Mount{Type: "bind", Source: c.procDir(c.ContainerID()), Destination: m.Destination, Options: []string{"bind", "rprivate", "nosuid", "nodev", "noexec"}}
+			case m.Type != "bind":
+			case own[binding{m.Source, m.Destination}]:
+				err = c.mapMount(m, volumes)
+			case m.Destination == containerinit.Path || m.Destination == containerinit.LauncherPath:
+				err = checkExecutableByAll(m.Source)
+			}
+			if err != nil {
 				return fmt.Errorf("mount at %s: %w", s.Mounts[i].Destination, err)
 			}
 		}
 		return checkUser(ids, s.Process.User)
 	}
+}
+
+// checkExecutableByAll returns an error if a container that does not own a program cannot run it.
+func checkExecutableByAll(program string) error {
+	info, err := os.Stat(program)
+	if err == nil && info.Mode()&0o001 == 0 {
+		return fmt.Errorf("with private users, every user must be allowed to run the node's ctl; on the node, run: chmod o+x %s", shell.Quote(program))
+	}
+	return err
 }
 
 // limitPingGroups ends the range of the groups that may ping at one that the container has. The kernel refuses an id that it lacks.
@@ -144,16 +187,6 @@ func checkUser(ids idmap.Map, user specs.User) error {
 // mapMount makes the container see the owners that the files of a mount have on the disk. If the file system cannot map them,
 // the files of a read-only mount have the overflow id, 65534. A writable one is refused, because the next task has other ids.
 func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
-	if m.Type == "proc" && c.spec.Exclusive {
-		*m = specs.Mount{Type: "bind", Source: c.procDir(c.ContainerID()), Destination: m.Destination, Options: []string{"bind", "rprivate", "nosuid", "nodev", "noexec"}}
-		return nil
-	}
-	isSecret := filepath.Dir(m.Source) == c.filesDir(c.ContainerID())                                     // mountFiles translates the owners
-	ofGuard := c.spec.Exclusive && m.Source == c.cfg.Guards.Files(c.spec.Task)                            // every user can read them
-	ofIdentity := c.spec.Template.GetIdentity() != nil && m.Source == c.cfg.Identities.Files(c.spec.Task) // attachIdentity translates them
-	if m.Type != "bind" || isSecret || ofGuard || ofIdentity {
-		return nil
-	}
 	source, namespace := m.Source, c.usernsPath(c.ContainerID())
 	i := slices.IndexFunc(volumes, func(v attachedVolume) bool { return v.source == m.Source })
 	if i >= 0 {

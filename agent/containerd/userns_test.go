@@ -59,6 +59,7 @@ func TestPrivateUsers(t *testing.T) {
 		"the container sees the same in both modes":    seesTheSame,
 		"copies have the owners of the container":      copiesHaveOwners,
 		"a mount without mapping must be read-only":    unmappedMounts,
+		"root does not own the program of the node":    programStaysForeign,
 		"high ids need their number":                   highIDs,
 		"a created container starts after a reboot":    privateAfterReboot,
 		"root cannot reach the guard":                  guardStaysOutside,
@@ -202,6 +203,28 @@ func unmappedMounts(t *testing.T, th *testHost) {
 	if _, got := th.run(tmpl); got != "65534\n" {
 		t.Errorf("a read-only mount: got the owner %q, want the overflow id 65534", got)
 	}
+}
+
+// programStaysForeign checks the owners, because an owner with SYS_ADMIN could remount a file and change it.
+func programStaysForeign(t *testing.T, th *testHost) {
+	self, err := os.Executable()
+	th.must(err)
+	secret := id.New()
+	tmpl := private(shell("stat -c '%n %u' /.skep-launch /sbin/docker-init /mounted /etc/hosts; echo $KEY"))
+	tmpl.Container.Init, tmpl.Container.Env = true, []string{`KEY={{secret "key"}}`}
+	tmpl.Container.Mounts = append(hostLibraries(), &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: self, Target: "/mounted/", ReadOnly: true})
+	tmpl.Secrets = []*modelv1.FileReference{{File: secret.Bytes(), Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o400))}}
+	spec := th.spec(tmpl)
+	spec.ReadFile = fileReader(map[id.ID]string{secret: "s3cret"})
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	th.must(c.Start(th.ctx))
+	th.eventually("the container has printed its secret", func() bool { return strings.HasSuffix(th.printed(spec), "s3cret\n") })
+	want := fmt.Sprintf("/.skep-launch 65534\n/sbin/docker-init 65534\n/mounted %d\n/etc/hosts 0\ns3cret\n", ownerOf(t, self))
+	if got := th.printed(spec); got != want {
+		t.Errorf("the container sees the owners\n%swant\n%s", got, want)
+	}
+	th.must(c.Remove(th.ctx))
 }
 
 func highIDs(t *testing.T, th *testHost) {
