@@ -135,6 +135,11 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 			"    ports: [{mode: host, published: 5432, target: 5433}]\n", want: []string{
 			"ctl: shop.yml: line 5: services.web.ports: port 80 of the containers cannot be published on every node, because they share the network of their host\n",
 			"ctl: shop.yml: line 9: services.db.ports: port 5432 cannot lead to port 5433 of the containers, because they share the network of their host\n"}},
+		"external objects with names that a shell would run": {file: "services:\n  web: {image: nginx, networks: [out], secrets: [key], configs: [page]}\n" +
+			"networks:\n  out: {external: true, name: a;touch x}\nsecrets:\n  key: {external: true, name: a;touch x}\nconfigs:\n  page: {external: true, name: --help}\n", want: []string{
+			`line 4: networks.out: external network: name "a;touch x": `, `line 6: secrets.key: external secret: name "a;touch x": `, `line 8: configs.page: external config: name "--help": `}},
+		"a setting of Skep with a dot": {file: "services:\n  db:\n    image: postgres\n    x-skep.exclusive: true\n", want: []string{
+			"ctl: shop.yml: line 4: services.db.x-skep.exclusive: want the key x-skep, with a mapping of its settings, such as x-skep: {exclusive: true}"}},
 		"external objects": {file: "services:\n  web: {image: nginx, networks: [out], secrets: [key]}\nnetworks:\n  out: {external: true}\nsecrets:\n  key: {external: true, name: tls}\n", want: []string{
 			"ctl: shop.yml: line 4: networks.out: network out does not exist; create it with: ctl network create out\n",
 			"ctl: shop.yml: line 6: secrets.key: secret tls does not exist; create it with: ctl secret create tls FILE\n"}},

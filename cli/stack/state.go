@@ -2,6 +2,7 @@ package stack
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -181,8 +183,8 @@ func (d *deployment) fault(at stackspec.Path, err error) {
 }
 
 // hasFault reports whether one of the faults has exactly this path.
-func hasFault(faults []stackspec.Fault, at stackspec.Path) bool {
-	return slices.ContainsFunc(faults, func(f stackspec.Fault) bool { return slices.Equal(f.Path, at) })
+func hasFault(all []stackspec.Fault, at stackspec.Path) bool {
+	return slices.ContainsFunc(all, func(f stackspec.Fault) bool { return slices.Equal(f.Path, at) })
 }
 
 func (d *deployment) checkNetwork(n stackspec.Network) {
@@ -192,12 +194,27 @@ func (d *deployment) checkNetwork(n stackspec.Network) {
 	case n.External && (name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork): // always there
 	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the trial names it with the other broken rules
 	case n.External && have == nil:
-		d.fault(n.Path, fmt.Errorf("network %s does not exist; create it with: ctl network create %s", name, name))
+		d.fault(n.Path, missingNetwork(name))
 	case !n.External && have != nil && !d.owns(have.GetSpec().GetLabels()):
 		d.fault(n.Path, fmt.Errorf("network %s exists, and is not in stack %s; to use it, add: external: true", name, d.Name))
 	case !n.External && have != nil && changesNetwork(have, n.Spec):
 		d.streams().Warn(d.describe(stackspec.Fault{Path: n.Path, Text: "network " + name + " exists with other settings, and a network never changes; it gets them if the stack is removed and deployed again"}))
 	}
+}
+
+// missingNetwork returns the error for an external network that does not exist. Users copy its command into a shell, and
+// the name comes from a file, so only a valid name gets that command.
+func missingNetwork(name string) error {
+	var f faults.List
+	f.Name("name", name)
+	return cmp.Or(f.Err("external network"), fmt.Errorf("network %s does not exist; create it with: ctl network create %s", name, name))
+}
+
+// missingFile is [missingNetwork] for a secret or config.
+func missingFile(kind, name string) error {
+	var f faults.List
+	filespec.ValidateName(&f, name)
+	return cmp.Or(f.Err("external "+kind), fmt.Errorf("%s %s does not exist; create it with: ctl %s create %s FILE", kind, name, kind, name))
 }
 
 // changesNetwork reports whether a network exists with other settings than those in want.
@@ -229,7 +246,7 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 		d.fault(f.Path, fmt.Errorf("team %s may use only its own %ss; change its name to %s_%s", d.have.team.GetName(), kind, d.Name, name))
 		d.dropReferences(f)
 	case f.External && have == nil:
-		d.fault(f.Path, fmt.Errorf("%s %s does not exist; create it with: ctl %s create %s FILE", kind, name, kind, name))
+		d.fault(f.Path, missingFile(kind, name))
 	case f.External || have == nil:
 	case !d.owns(have.GetSpec().GetLabels()):
 		d.fault(f.Path, fmt.Errorf("%s %s exists, and is not in stack %s; to use it, replace the other settings by: external: true, name: %s", kind, name, d.Name, name))

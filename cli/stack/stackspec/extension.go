@@ -7,6 +7,9 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -47,10 +50,72 @@ func (t *translator) setExtension(out *Service, value any) {
 	}
 }
 
-// checkExtensionPlace refuses x-skep in a part of a service, such as deploy. At the top of a file, it can hold an anchor.
-func (t *translator) checkExtensionPlace(at Path, extensions reflect.Value) {
-	if len(at) > 2 && extensions.MapIndex(reflect.ValueOf(ownKey)).IsValid() {
-		t.unsupported(at.With(ownKey), "want it directly below the service, beside image")
+// checkExtensions refuses each key that is meant for Skep, but would be ignored like the extension of another program: x-skep
+// in a wrong place, or in another spelling. At the top of a file, such a key can hold an anchor.
+func (t *translator) checkExtensions() {
+	for _, key := range slices.Sorted(maps.Keys(t.project.Services)) {
+		if t.isActive(key) {
+			t.checkExtensionsIn(Path{"services", key}, reflect.ValueOf(t.project.Services[key]))
+		}
+	}
+	t.checkExtensionsIn(Path{"networks"}, reflect.ValueOf(t.project.Networks))
+	t.checkExtensionsIn(Path{"volumes"}, reflect.ValueOf(t.project.Volumes))
+	t.checkExtensionsIn(Path{"secrets"}, reflect.ValueOf(t.project.Secrets))
+	t.checkExtensionsIn(Path{"configs"}, reflect.ValueOf(t.project.Configs))
+}
+
+// checkExtensionsIn visits a part of the project and all parts below it.
+func (t *translator) checkExtensionsIn(at Path, part reflect.Value) {
+	switch part = reflect.Indirect(part); part.Kind() {
+	case reflect.Struct:
+		for i := range part.NumField() {
+			field := part.Type().Field(i)
+			key, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
+			switch {
+			case field.Type == reflect.TypeFor[types.Extensions]():
+				for _, name := range sortedKeys(part.Field(i)) {
+					t.checkExtensionKey(at, name.String())
+				}
+			case field.Anonymous: // its keys belong to the same level
+				t.checkExtensionsIn(at, part.Field(i))
+			case key != "" && key != "-":
+				t.checkExtensionsIn(at.With(key), part.Field(i))
+			}
+		}
+	case reflect.Map:
+		if hasParts(part.Type().Elem()) {
+			for _, key := range sortedKeys(part) {
+				t.checkExtensionsIn(at.With(key.String()), part.MapIndex(key))
+			}
+		}
+	case reflect.Slice:
+		if hasParts(part.Type().Elem()) {
+			for i := range part.Len() {
+				t.checkExtensionsIn(at.With(strconv.Itoa(i)), part.Index(i))
+			}
+		}
+	default:
+	}
+}
+
+// hasParts reports whether the items of a list or mapping can have extensions. Labels and variables cannot, and can be many.
+func hasParts(item reflect.Type) bool {
+	return item.Kind() == reflect.Struct || item.Kind() == reflect.Pointer && item.Elem().Kind() == reflect.Struct
+}
+
+func sortedKeys(mapping reflect.Value) []reflect.Value {
+	return slices.SortedFunc(mapping.Seq(), func(a, b reflect.Value) int { return cmp.Compare(a.String(), b.String()) })
+}
+
+// checkExtensionKey checks one key of the part at.
+func (t *translator) checkExtensionKey(at Path, key string) {
+	isService := len(at) == 2 && at[0] == "services"
+	switch {
+	case !strings.HasPrefix(strings.ToLower(key), ownKey):
+	case key != ownKey:
+		t.unsupported(at.With(key), "want the key x-skep, with a mapping of its settings, such as x-skep: {exclusive: true}")
+	case !isService:
+		t.unsupported(at.With(key), "want it directly below the service, beside image")
 	}
 }
 

@@ -62,3 +62,41 @@ func TestABadExtensionIsAFaultAtItsKey(t *testing.T) {
 		}
 	}
 }
+
+func TestAnExtensionThatWouldBeIgnoredIsAFault(t *testing.T) {
+	t.Parallel()
+	own := types.Extensions{"x-skep": map[string]any{"exclusive": true}}
+	beside := func(key string) *types.Project {
+		return web(func(s *types.ServiceConfig) { s.Extensions = types.Extensions{key: true} })
+	}
+	inVolume := web(func(*types.ServiceConfig) {})
+	inVolume.Volumes = types.Volumes{"data": {Extensions: own}}
+	for want, p := range map[string]*types.Project{
+		"services.web.x-skep.exclusive want the key x-skep, with a mapping": beside("x-skep.exclusive"),
+		"services.web.x-Skep want the key x-skep":                           beside("x-Skep"),
+		"services.web.x-skep-exclusive want the key x-skep":                 beside("x-skep-exclusive"),
+		"volumes.data.x-skep want it directly below":                        inVolume,
+		"services.web.deploy.x-skep want it directly below": web(func(s *types.ServiceConfig) {
+			s.Deploy = &types.DeployConfig{Extensions: own}
+		}),
+		"services.web.deploy.placement.x-skep want it directly below": web(func(s *types.ServiceConfig) {
+			s.Deploy = &types.DeployConfig{Placement: types.Placement{Extensions: own}}
+		}),
+		"services.web.ports.0.x-skep.canary want the key x-skep": web(func(s *types.ServiceConfig) {
+			s.Ports = []types.ServicePortConfig{{Target: 80, Extensions: types.Extensions{"x-skep.canary": 1}}}
+		}),
+	} {
+		if got := translate(p).Faults; len(got) != 1 || !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("got the faults %v, want only %s", got, want)
+		}
+	}
+}
+
+func TestAnchorsAndTheExtensionsOfOtherProgramsAreNoFaults(t *testing.T) {
+	t.Parallel()
+	p := web(func(s *types.ServiceConfig) { s.Extensions = types.Extensions{"x-other": map[string]any{"x-skep": 1}} })
+	p.Extensions = types.Extensions{"x-skep": nil, "x-skep-defaults": nil}
+	if got := translate(p).Faults; len(got) > 0 {
+		t.Errorf("got the faults %v, want none", got)
+	}
+}

@@ -5,8 +5,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-
-	"github.com/compose-spec/compose-go/v2/types"
 )
 
 // serviceKeys lists the keys of a service that have their effect, or need none in a swarm.
@@ -47,9 +45,6 @@ func (t *translator) checkKeys(at Path, part any, served string, ignored map[str
 		if v.Type().Field(i).Anonymous { // its keys belong to the same level
 			t.checkKeys(at, v.Field(i).Interface(), served, ignored)
 			continue
-		}
-		if v.Field(i).Type() == reflect.TypeFor[types.Extensions]() {
-			t.checkExtensionPlace(at, v.Field(i))
 		}
 		key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("yaml"), ",")
 		if key == "" || key == "-" || strings.HasPrefix(key, "#") || slices.Contains(known, key) {

@@ -124,6 +124,7 @@ func Translate(p *types.Project, o Options) *Stack {
 	if len(t.out.Services) == 0 {
 		t.fault(Path{"services"}, "the stack has no service")
 	}
+	t.checkExtensions()
 	t.stackNetworks()
 	t.checkVolumes()
 	t.files()
