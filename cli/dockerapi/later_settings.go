@@ -61,9 +61,6 @@ var laterServiceSettings = []laterSetting{
 	{52, "TaskTemplate.Resources.SwapBytes", "TaskTemplate.Resources.Limits.MemoryBytes"},
 }
 
-// laterSwarmSettings lists the settings of the swarm.
-var laterSwarmSettings = []laterSetting{{25, "EncryptionConfig", ""}}
-
 // keepUnknown decodes the spec in a request. Settings that the client's version of the API does not have keep their
 // values of now, unless the request has them anyway.
 func keepUnknown[T any](r *http.Request, body []byte, now T, later []laterSetting) (spec T, err error) {

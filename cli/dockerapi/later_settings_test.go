@@ -16,7 +16,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 	"pgregory.net/rapid"
@@ -274,19 +273,5 @@ func TestClientsRemoveOnlyWhatTheyKnow(t *testing.T) {
 				t.Error(diff)
 			}
 		})
-	}
-}
-
-func TestAnOldClientKeepsAutolock(t *testing.T) {
-	t.Parallel()
-	now := clusterToDocker(&modelv1.ClusterSpec{Autolock: true})
-	for minor, want := range map[int]bool{24: true, 25: false} {
-		got, err := keepUnknown(versionedRequest(minor, nil), []byte(`{"Name":"default"}`), now, laterSwarmSettings)
-		if err != nil || got.EncryptionConfig.AutoLockManagers != want {
-			t.Errorf("version %s: autolock is %v (%v), want %v", apiVersion(minor), got.EncryptionConfig.AutoLockManagers, err, want)
-		}
-	}
-	if _, err := keepUnknown(versionedRequest(24, nil), []byte(`null`), swarm.Spec{}, laterSwarmSettings); err != nil {
-		t.Error(err)
 	}
 }

@@ -5,8 +5,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -62,13 +65,14 @@ func (s *Server) getUnlockKey(r *http.Request) (response, error) {
 }
 
 // updateSwarm changes the settings of the swarm, and then replaces the tokens and keys that the request names.
+// The managers cannot do that in one transaction, so updateSwarm checks the whole request before its first change.
 func (s *Server) updateSwarm(r *http.Request) (response, error) {
 	version, err := readVersion(r)
 	if err != nil {
 		return response{}, err
 	}
-	var in swarm.Spec
-	raw, err := readBody(r, &in)
+	var sent swarm.Spec
+	raw, err := readBody(r, &sent)
 	if err != nil {
 		return response{}, err
 	}
@@ -77,8 +81,7 @@ func (s *Server) updateSwarm(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	now := resp.GetCluster()
-	sent := in
-	in, err = keepUnknown(r, raw, clusterToDocker(now.GetSpec()), laterSwarmSettings)
+	in, err := keepOmitted(raw, clusterToDocker(now.GetSpec()))
 	if err != nil {
 		return response{}, err
 	}
@@ -95,12 +98,47 @@ func (s *Server) updateSwarm(r *http.Request) (response, error) {
 	if err := checkServed("swarm update", sent, kept); err != nil {
 		return response{}, err
 	}
-	if !proto.Equal(spec, now.GetSpec()) {
-		if err := s.storeSettings(r.Context(), now, spec); err != nil {
-			return response{}, err
-		}
+	if err := checkRotations(r, now, spec); err != nil {
+		return response{}, err
 	}
-	return response{}, s.replaceKeys(r, in.CAConfig.ForceRotate != 0)
+	return response{}, applyChanges(r.Context(), s.swarmChanges(r, now, spec, in.CAConfig.ForceRotate != 0))
+}
+
+// keepOmitted returns the settings now with the values of a request. Docker resets the settings that a request omits. But
+// some clients send only what their user has named, and the rotation of a token must not turn autolock off.
+func keepOmitted(body []byte, now swarm.Spec) (swarm.Spec, error) {
+	var sent struct{ Labels json.RawMessage }
+	if err := json.Unmarshal(body, &sent); err != nil {
+		return now, err
+	}
+	if sent.Labels != nil { // the decoder would add to the map, which belongs to the stored settings
+		now.Labels = nil
+	}
+	err := json.Unmarshal(body, &now)
+	return now, err
+}
+
+// The flags of an update that request a rotation.
+const (
+	rotateWorkerToken  = "rotateWorkerToken"  //nolint:gosec // the name of a flag
+	rotateManagerToken = "rotateManagerToken" //nolint:gosec // the name of a flag
+	rotateUnlockKey    = "rotateManagerUnlockKey"
+)
+
+// checkRotations refuses the rotations that the managers would refuse after they have stored the settings spec.
+func checkRotations(r *http.Request, now *modelv1.Cluster, spec *modelv1.ClusterSpec) error {
+	rotatesToken := isSet(r, rotateWorkerToken) || isSet(r, rotateManagerToken)
+	switch {
+	case isSet(r, rotateUnlockKey) && !spec.GetAutolock():
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "swarm update: the rotation of the unlock key needs autolock, which is off or which this request turns off"),
+			"set EncryptionConfig.AutoLockManagers to true, or omit "+rotateUnlockKey)
+	case rotatesToken && spec.GetNoStandingTokens():
+		return rpc.RefuseNoDefaultTokens()
+	case rotatesToken && now.GetCondemnation() != nil:
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "swarm update: join tokens are disabled, because a manager may be compromised"),
+			`wait until the root CA is replaced; "ctl swarm ca" shows the progress`)
+	}
+	return nil
 }
 
 // settingsVersion returns the version that clients get for the settings of the swarm: a hash of them, which fits into
@@ -134,30 +172,55 @@ func (s *Server) storeSettings(ctx context.Context, now *modelv1.Cluster, spec *
 	}
 }
 
-// replaceKeys replaces the join tokens and the unlock key that the query names, and the root. Clients count
-// up CAConfig.ForceRotate for a new root. Its value is never stored, so any number requests one.
-func (s *Server) replaceKeys(r *http.Request, root bool) error {
-	for _, t := range []struct {
-		flag string
-		role modelv1.Role
-	}{{"rotateWorkerToken", modelv1.Role_ROLE_WORKER}, {"rotateManagerToken", modelv1.Role_ROLE_MANAGER}} {
-		if !isSet(r, t.flag) {
-			continue
+// A swarmChange is one part of an update of the swarm, which the managers make in one transaction.
+type swarmChange struct {
+	object string
+	apply  func(context.Context) error
+}
+
+// swarmChanges returns the parts of an update: the settings, the join tokens and the unlock key that the query names, and the
+// root. Clients count up CAConfig.ForceRotate for a new root. Its value is never stored, so any number requests one.
+func (s *Server) swarmChanges(r *http.Request, now *modelv1.Cluster, spec *modelv1.ClusterSpec, root bool) (changes []swarmChange) {
+	addIf := func(requested bool, object string, apply func(context.Context) error) {
+		if requested {
+			changes = append(changes, swarmChange{object, apply})
 		}
-		if _, err := s.api.RotateJoinToken(r.Context(), &controlv1.RotateJoinTokenRequest{RequestId: requestID(), Role: t.role}); err != nil {
+	}
+	rotateToken := func(role modelv1.Role) func(context.Context) error {
+		return func(ctx context.Context) error {
+			_, err := s.api.RotateJoinToken(ctx, &controlv1.RotateJoinTokenRequest{RequestId: requestID(), Role: role})
 			return err
 		}
 	}
-	if isSet(r, "rotateManagerUnlockKey") {
-		if _, err := s.api.RotateUnlockKey(r.Context(), &controlv1.RotateUnlockKeyRequest{RequestId: requestID()}); err != nil {
+	addIf(!proto.Equal(spec, now.GetSpec()), "the settings", func(ctx context.Context) error { return s.storeSettings(ctx, now, spec) })
+	addIf(isSet(r, rotateWorkerToken), "the worker token", rotateToken(modelv1.Role_ROLE_WORKER))
+	addIf(isSet(r, rotateManagerToken), "the manager token", rotateToken(modelv1.Role_ROLE_MANAGER))
+	addIf(isSet(r, rotateUnlockKey), "the unlock key", func(ctx context.Context) error {
+		_, err := s.api.RotateUnlockKey(ctx, &controlv1.RotateUnlockKeyRequest{RequestId: requestID()})
+		return err
+	})
+	addIf(root, "the root CA", func(ctx context.Context) error {
+		_, err := s.api.RotateRoot(ctx, &controlv1.RotateRootRequest{RequestId: requestID()})
+		return err
+	})
+	return changes
+}
+
+// applyChanges stops at the first error. A part can still fail after another one, for example if the quorum is lost. The error then
+// names the parts that have taken effect.
+func applyChanges(ctx context.Context, changes []swarmChange) error {
+	var done []string
+	for _, c := range changes {
+		switch err := c.apply(ctx); {
+		case err == nil:
+			done = append(done, c.object)
+		case len(done) == 0:
 			return err
+		default:
+			return fmt.Errorf("swarm update has already changed %s, and then failed at %s: %w", strings.Join(done, " and "), c.object, err)
 		}
 	}
-	if !root {
-		return nil
-	}
-	_, err := s.api.RotateRoot(r.Context(), &controlv1.RotateRootRequest{RequestId: requestID()})
-	return err
+	return nil
 }
 
 // changedCluster returns the stored settings with the changes of a client. Clients send back the spec that

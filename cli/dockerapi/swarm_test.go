@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
@@ -96,7 +98,8 @@ func TestSettingsOfTheSwarmAreUpdated(t *testing.T) {
 		t.Errorf("%d tokens were replaced, want 1", n)
 	}
 
-	if code := update("&rotateManagerUnlockKey=true", func(*swarm.Spec) {}); code != 200 || s.Cluster.Cluster.UnlockNumber != 1 {
+	lock := func(spec *swarm.Spec) { spec.EncryptionConfig.AutoLockManagers = true }
+	if code := update("&rotateManagerUnlockKey=true", lock); code != 200 || s.Cluster.Cluster.UnlockNumber != 1 {
 		t.Errorf("%d and the unlock key %d, want a new one", code, s.Cluster.Cluster.UnlockNumber)
 	}
 
@@ -151,6 +154,76 @@ func TestWrongSettingsOfTheSwarmAreRefused(t *testing.T) {
 		c.refused(c.send("POST", "/swarm/update?"+tt.query, tt.body, nil), tt.status, tt.want)
 	}
 	c.refused(c.send("POST", "/swarm/join", "{}", nil), 501, "hint: run ctl swarm init, join, leave or unlock on the node")
+}
+
+// updateSwarm sends a body for the current version of the settings.
+func (c client) updateSwarm(prefix, query, body string) *httptest.ResponseRecorder {
+	c.Helper()
+	var now swarm.Swarm
+	c.send("GET", "/swarm", "", &now)
+	return c.send("POST", fmt.Sprintf("%s/swarm/update?version=%d&%s", prefix, now.Version.Index, query), body, nil)
+}
+
+// Docker's library for Python sends only the settings that its caller names.
+func TestAnUpdateOfTheSwarmKeepsTheSettingsThatItOmits(t *testing.T) {
+	t.Parallel()
+	stored := &modelv1.ClusterSpec{Autolock: true, CertExpiry: int64(time.Hour), TaskHistory: 9, Labels: map[string]string{"site": "seoul"}}
+	keep := func(*modelv1.ClusterSpec) {}
+	for _, tt := range []struct {
+		prefix, query, body string
+		change              func(*modelv1.ClusterSpec)
+	}{
+		{"", "rotateManagerUnlockKey=true", `{}`, keep},
+		{"", "rotateWorkerToken=true", `{}`, keep},
+		{"", "rotateManagerToken=true", `null`, keep},
+		{"/v1.24", "", `{"Name":"default"}`, keep},
+		{"", "", `{"EncryptionConfig":{},"CAConfig":{"ForceRotate":1}}`, keep},
+		{"", "", `{"EncryptionConfig":null}`, keep},
+		{"", "", `{"EncryptionConfig":{"AutoLockManagers":null}}`, keep},
+		{"", "", `{"encryptionConfig":{"autoLockManagers":false}}`, func(s *modelv1.ClusterSpec) { s.Autolock = false }},
+		{"", "", `{"CAConfig":{"NodeCertExpiry":0}}`, func(s *modelv1.ClusterSpec) { s.CertExpiry = 0 }},
+		{"", "", `{"Labels":{"zone":"a"}}`, func(s *modelv1.ClusterSpec) { s.Labels = map[string]string{"zone": "a"} }},
+		{"", "", `{"Labels":{}}`, func(s *modelv1.ClusterSpec) { s.Labels = nil }},
+		{"", "", `{"Labels":null}`, func(s *modelv1.ClusterSpec) { s.Labels = nil }},
+	} {
+		s, want := versioned(), proto.CloneOf(stored)
+		s.Cluster.Cluster.Spec = proto.CloneOf(stored)
+		tt.change(want)
+		w := newClient(t, s).updateSwarm(tt.prefix, tt.query, tt.body)
+		if got := s.Cluster.Cluster.Spec; w.Code != 200 || !proto.Equal(got, want) {
+			t.Errorf("%s %s: got %d and the settings %v, want %v", tt.query, tt.body, w.Code, got, want)
+		}
+	}
+}
+
+func TestARefusedRotationChangesNothing(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		cluster     *modelv1.Cluster
+		body, cause string
+	}{
+		{&modelv1.Cluster{Spec: &modelv1.ClusterSpec{Autolock: true}}, `{"EncryptionConfig":{"AutoLockManagers":false}}`, "needs autolock"},
+		{&modelv1.Cluster{Spec: &modelv1.ClusterSpec{}}, `{"Labels":{"a":"b"}}`, "needs autolock"},
+		{&modelv1.Cluster{Spec: &modelv1.ClusterSpec{Autolock: true, NoStandingTokens: true}}, `{"Labels":{"a":"b"}}`, "they are disabled"},
+		{&modelv1.Cluster{Spec: &modelv1.ClusterSpec{Autolock: true}, Condemnation: &modelv1.Condemnation{}}, `{"Labels":{"a":"b"}}`, "may be compromised"},
+	} {
+		s := versioned()
+		s.Cluster.Cluster.Spec, s.Cluster.Cluster.Condemnation = tt.cluster.GetSpec(), tt.cluster.GetCondemnation()
+		c := newClient(t, s)
+		c.refused(c.updateSwarm("", "rotateWorkerToken=true&rotateManagerUnlockKey=true", tt.body), 400, tt.cause)
+		if slices.ContainsFunc(s.Calls, func(method string) bool { return !strings.HasPrefix(method, "Get") }) {
+			t.Errorf("%v: got the calls %v, want no change", tt.cluster, s.Calls)
+		}
+	}
+}
+
+func TestAnUpdateOfTheSwarmThatFailsHalfwaySaysWhatItHasChanged(t *testing.T) {
+	t.Parallel()
+	s := versioned()
+	s.Fail["RotateRoot"] = []error{rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a rotation is being aborted"), "wait")}
+	c := newClient(t, s)
+	c.refused(c.updateSwarm("", "rotateWorkerToken=true", `{"Labels":{"a":"b"},"CAConfig":{"ForceRotate":1}}`), 400,
+		"swarm update has already changed the settings and the worker token, and then failed at the root CA: a rotation is being aborted\nhint: wait")
 }
 
 func TestTheUnlockKeyIsEmptyWithoutAutolock(t *testing.T) {
