@@ -40,10 +40,23 @@ func errAutolockOff(snap *store.Snapshot) error {
 	if c := snap.Cluster(); c.GetUnlockNumber() > 0 {
 		if locked := outdatedUnlockKeys(snap, c); len(locked) > 0 {
 			hint = "these managers still open with the former key, which the swarm cannot show: " + strings.Join(locked, ", ") +
-				`; without it, run "ctl swarm leave --force" there, remove the node and join it again`
+				"; keep that key until this list is empty. A manager that runs and is not locked leaves the list by itself"
+			if len(locked) < countManagers(snap) { // otherwise this advice could end the swarm
+				hint += `. If one is locked and the key is lost, run "ctl swarm leave --force" there, remove the node and join it again`
+			}
 		}
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "autolock is off: the swarm has no unlock key"), hint)
+}
+
+// countManagers returns the number of members that have keys, which a witness does not.
+func countManagers(snap *store.Snapshot) (n int) {
+	for m := range snap.Members() {
+		if !store.IsWitness(m) {
+			n++
+		}
+	}
+	return n
 }
 
 // GetUnlockKey returns the unlock key, and the managers that do not use it yet.
