@@ -44,6 +44,19 @@ func SecretVariables(task Task, secrets []string) (all []byte, err error) {
 	return all, nil
 }
 
+// CheckSecretData returns the error of [SecretVariables] if the secrets that isNew selects had this data. All other secrets get
+// an example, so that the result tells nothing about their data.
+func CheckSecretData(task Task, data string, isNew func(*modelv1.FileReference) bool) error {
+	secrets := slices.Repeat([]string{exampleSecret}, len(task.Template.GetSecrets()))
+	for i, r := range task.Template.GetSecrets() {
+		if isNew(r) {
+			secrets[i] = data
+		}
+	}
+	_, err := SecretVariables(task, secrets)
+	return err
+}
+
 // checkSecretVariable returns the faults of a secret variable that do not depend on the data.
 func checkSecretVariable(task Task, variable string) error {
 	_, err := expandSecretVariable(task, variable, func(int) string { return exampleSecret })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -96,6 +97,9 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 	if err := clustervolumes.CheckRotation(tx.Snapshot, f, msg.GetData()); err != nil {
 		return err
 	}
+	if err := ft.checkVariables(ctx, tx.Snapshot, f, msg.GetData()); err != nil {
+		return err
+	}
 	f = store.WithoutData(f)
 	spec := proto.CloneOf(f.GetSpec())
 	spec.Labels = nil // it gets them with the name, and the entry stays small
@@ -124,6 +128,29 @@ func (ft fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref stri
 		}
 	}
 	return ft.refuseDuringCanaries(snap, f)
+}
+
+// checkVariables refuses data that a secret variable of a service cannot hold. An agent would reject the new task only after the
+// old task has stopped. The data of a template is known only on the node.
+func (ft fileType) checkVariables(ctx context.Context, snap *store.Snapshot, f *modelv1.File, data []byte) error {
+	if ft.kind != modelv1.FileKind_FILE_KIND_SECRET || f.GetSpec().GetTemplateDriver() != "" {
+		return nil
+	}
+	for _, u := range ft.users(snap, ft.versions(snap, f)) {
+		spec, tpl := u.service.GetSpec(), snap.Revision(idOf(u.service.GetId()), u.service.GetTarget()).GetTemplate()
+		task := placeholder.Task{Template: tpl, ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: "node", Slot: 1}
+		err := placeholder.CheckSecretData(task, string(data), func(r *modelv1.FileReference) bool { return slices.Contains(u.versions, idOf(r.GetFile())) })
+		if err == nil {
+			continue
+		}
+		cause := fmt.Sprintf("service %s: %v", spec.GetName(), err)
+		if onlySupplies(ctx) {
+			cause = "a variable of a service cannot hold this data"
+		}
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "secret %s cannot be rotated: %s", f.GetSpec().GetName(), cause),
+			"a variable holds at most 64 KiB of text without NUL bytes; save a file as UTF-8, not as UTF-16")
+	}
+	return nil
 }
 
 // refuseRotating returns an error if f is being rotated, or is the next version of another one.
