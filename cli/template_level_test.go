@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/cli/clitest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -73,6 +76,46 @@ func TestTheFlagEntrypointHasTwoEmptyValues(t *testing.T) {
 		}
 		if got := s.Services[0].GetTemplate().GetContainer().GetCommand(); !slices.Equal(got, want) {
 			t.Errorf("--entrypoint %q: command %q, want %q", value, got, want)
+		}
+	}
+}
+
+// TestAnOlderManagerGetsNoSettingThatItWouldIgnore uses a fake that accepts every request.
+func TestAnOlderManagerGetsNoSettingThatItWouldIgnore(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"service update -d --update-prepare=true ping":     "--update-prepare needs feature level 4",
+		"service update -d --no-new-privileges=false ping": "--no-new-privileges needs feature level 3",
+		"service update -d --cap-add ALL ping":             "adding all capabilities needs feature level 2",
+	} {
+		s := clitest.ThreeManagers().AddPing()
+		check(t, runWords(t, s, line), 1, "", want)
+		if slices.Contains(s.Calls, "UpdateService") {
+			t.Errorf("%s has sent its request", line)
+		}
+	}
+}
+
+// TestAnUpdateKeepsTheSettingsOfNewerVersions changes objects with a field that this client does not know.
+func TestAnUpdateKeepsTheSettingsOfNewerVersions(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddPing()
+	settings := func() []proto.Message {
+		v := s.Services[0]
+		return []proto.Message{s.Cluster.GetCluster().GetSpec(), v.GetService().GetSpec(), v.GetService().GetSpec().GetUpdate(), v.GetTemplate(), v.GetTemplate().GetContainer()}
+	}
+	newer := protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1)
+	for _, m := range settings() {
+		m.ProtoReflect().SetUnknown(newer)
+	}
+	for _, line := range []string{"swarm update --task-history-limit 2", "service update -d --env-add C=3 --update-delay 1s ping", "service scale -d ping=3"} {
+		if r := runWords(t, s, line); r.Code != 0 {
+			t.Fatalf("%s: %s", line, r.Err)
+		}
+		for _, m := range settings() {
+			if !slices.Equal(m.ProtoReflect().GetUnknown(), newer) {
+				t.Errorf("%s has dropped the newer field of %s", line, m.ProtoReflect().Descriptor().Name())
+			}
 		}
 	}
 }

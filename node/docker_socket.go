@@ -88,7 +88,7 @@ func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 		return
 	}
 	defer calls.Close()
-	backend := DockerBackend{DockerSocket: d.DockerSocket, Control: controlv1.NewControlClient(calls), node: n}
+	backend := DockerBackend{DockerSocket: d.DockerSocket, Control: controlv1.NewControlClient(rpc.WithLevelCheck(calls)), node: n}
 	g, serving := errgroup.WithContext(ctx)
 	g.Go(func() error { return n.server.ServeUnix(own) })
 	g.Go(func() error { return errors.Join(n.cfg.DockerAPI.Serve(serving, d.Listener, backend), own.Close()) })

@@ -67,7 +67,7 @@ const electionTime = 2 * time.Second
 // Read makes a reading call. If a host cannot serve it, Read tries the others. With several
 // hosts, it retries all of them for electionTime.
 func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, reading, func(api controlv1.ControlClient) (err error) {
+	err = c.send(ctx, reading, q, func(api controlv1.ControlClient) (err error) {
 		var header metadata.MD
 		if a, err = method(api, ctx, q, grpc.Header(&header)); err == nil {
 			c.markStale(header)
@@ -79,7 +79,7 @@ func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A
 
 // ReadForChange makes a reading call that a change depends on. Like Change, it waits for a manager until ctx ends.
 func ReadForChange[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, preparing, func(api controlv1.ControlClient) (err error) {
+	err = c.send(ctx, preparing, q, func(api controlv1.ControlClient) (err error) {
 		a, err = method(api, ctx, q)
 		return err
 	})
@@ -90,7 +90,7 @@ func ReadForChange[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], 
 // outcome is unknown or no manager can serve it. It returns an error about a missing
 // quorum or manager only if every host does and no earlier attempt may have succeeded.
 func Change[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, changeOf(q), func(api controlv1.ControlClient) (err error) {
+	err = c.send(ctx, changeOf(q), q, func(api controlv1.ControlClient) (err error) {
 		a, err = method(api, ctx, q)
 		return err
 	})
@@ -155,6 +155,14 @@ var (
 	// opening is the start of a stream that no other manager can continue.
 	opening = callKind{}
 )
+
+// send makes the call for the request q, if the feature level of the swarm allows q.
+func (c *Conn) send(ctx context.Context, kind callKind, q any, call func(controlv1.ControlClient) error) error {
+	if err := c.checkRequest(ctx, kind, q); err != nil {
+		return err
+	}
+	return c.retry(ctx, kind, call)
+}
 
 // retry repeats call, at other hosts if there are any, until its outcome is final, all hosts
 // refuse it, or the time is over.
@@ -250,6 +258,9 @@ func Watch[Q, S any](ctx context.Context, c *Conn, method Method[Q, S], q Q, bro
 				break
 			}
 		}
+	}
+	if err := c.checkRequest(ctx, reading, q); err != nil {
+		return s, err
 	}
 	if err := c.open(ctx); err != nil {
 		return s, err

@@ -84,7 +84,7 @@ func (cl *Client) Invoke(ctx context.Context, method string, q, a any, opts ...g
 		ctx, stop = context.WithTimeout(ctx, AnswerTimeout)
 		defer stop()
 	}
-	err = c.retry(ctx, kindOf(q), func(controlv1.ControlClient) error { return c.cc.Invoke(ctx, method, q, a, opts...) })
+	err = c.send(ctx, kindOf(q), q, func(controlv1.ControlClient) error { return c.cc.Invoke(ctx, method, q, a, opts...) })
 	cl.put(c, err)
 	return withRPCHint(err)
 }

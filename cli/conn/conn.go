@@ -41,6 +41,8 @@ type Conn struct {
 	unsure      bool     // the current change may have been made: switch only to hosts that see the same caller
 	warnedStale bool     // the warning about stale answers was printed
 	sawRotation bool     // followRotation has nothing more to do
+	level       uint32   // feature level of the swarm at the last answer; 0 before the first
+	flags       []string // names of the flags that the user has given
 	waiting     string
 	hint        string
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // DeadlineFlag returns the flag --deadline of commands that make tasks leave a node.
@@ -34,5 +35,5 @@ func NeedDeadline(ctx context.Context, c *cli.Context, api *Conn) error {
 	if d, err := Deadline(c); err != nil || d == 0 || !c.IsSet("deadline") {
 		return err
 	}
-	return NeedFeatureLevel(ctx, api, "--deadline", featurelevel.Fourth)
+	return NeedFeatureLevel(ctx, api, "--deadline", featurelevel.OfField(&controlv1.UpdateNodeRequest{}, "deadline").Level)
 }

@@ -160,7 +160,11 @@ func open(s *iostreams.Streams, c *cli.Context) (*Conn, time.Duration, error) {
 		return nil, 0, iostreams.UsageError("--timeout %v: must be greater than 0", limit)
 	}
 	api, err := find(c, s)
-	return api, limit, err
+	if err != nil {
+		return nil, 0, err
+	}
+	api.flags = c.LocalFlagNames()
+	return api, limit, nil
 }
 
 // explainTimeout adds what the command waited for to an error that comes from a timeout or an

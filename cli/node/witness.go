@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -34,9 +33,6 @@ func withWitness(s *iostreams.Streams, next cli.ActionFunc) cli.ActionFunc {
 			return iostreams.UsageError("a swarm has one witness: name one node")
 		}
 		return conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			if err := conn.NeedFeatureLevel(ctx, api, "--witness", featurelevel.Second); err != nil {
-				return err
-			}
 			return promoteWitness(ctx, api, c.Args().First(), c.Bool("replace"), c.Bool("detach"))
 		})(c)
 	}

@@ -19,9 +19,8 @@ func canaryFlag() cli.Flag {
 	return &cli.StringFlag{Name: "canary", Usage: "update only `N` tasks, until \"ctl service promote\""}
 }
 
-// readCanaries returns the number of a flag, or 0 if the flag is not set. It checks the feature level, because older
-// managers would ignore the number and update all tasks.
-func readCanaries(ctx context.Context, c *cli.Context, api *conn.Conn, flag string) (uint64, error) {
+// readCanaries returns the number of a flag, or 0 if the flag is not set.
+func readCanaries(c *cli.Context, flag string) (uint64, error) {
 	if !c.IsSet(flag) {
 		return 0, nil
 	}
@@ -29,7 +28,7 @@ func readCanaries(ctx context.Context, c *cli.Context, api *conn.Conn, flag stri
 	if err != nil || n == 0 {
 		return 0, iostreams.UsageError("--%s %q: want a number of tasks, at least 1", flag, c.String(flag))
 	}
-	return n, conn.NeedFeatureLevel(ctx, api, "--"+flag, featurelevel.Fifth)
+	return n, nil
 }
 
 func promote(s *iostreams.Streams) *cli.Command {
@@ -47,7 +46,7 @@ func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error 
 	if err := conn.NeedFeatureLevel(ctx, api, "service promote", featurelevel.Fifth); err != nil {
 		return err
 	}
-	to, err := readCanaries(ctx, c, api, "to")
+	to, err := readCanaries(c, "to")
 	if err != nil {
 		return err
 	}

@@ -12,9 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func create(s *iostreams.Streams) *cli.Command {
@@ -32,10 +30,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkFeatureLevel(ctx, c, api); err != nil {
-				return err
-			}
-			if err := checkTemplateLevel(ctx, api, template); err != nil {
+			if err := checkFeatureLevel(ctx, c, api, template); err != nil {
 				return err
 			}
 			images := newImageFlags(c, api)
@@ -60,12 +55,4 @@ func create(s *iostreams.Streams) *cli.Command {
 			return converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil})
 		}),
 	}
-}
-
-// checkTemplateLevel refuses a template with a setting that the swarm cannot run yet. An older manager would store it.
-func checkTemplateLevel(ctx context.Context, api *conn.Conn, template *modelv1.TaskTemplate) error {
-	if setting := featurelevel.FourthLevelSetting(template); setting != "" {
-		return conn.NeedFeatureLevel(ctx, api, setting, featurelevel.Fourth)
-	}
-	return nil
 }

@@ -22,20 +22,6 @@ func readNetworks(c *cli.Context, req *controlv1.UpdateServiceRequest) (err erro
 	return err
 }
 
-// namesDefault reports whether a flag only states what every version does without the flag.
-func namesDefault(c *cli.Context, name string) bool {
-	switch name {
-	case "endpoint-mode":
-		return c.String(name) == "vip"
-	case "init", "exclusive":
-		return !c.Bool(name)
-	case "mode":
-		return !spec.IsJobMode(c.String(name))
-	}
-	only := c.StringSlice(name)
-	return strings.HasPrefix(name, "network") && len(only) == 1 && strings.EqualFold(strings.TrimSpace(only[0]), clusterspec.HostNetwork)
-}
-
 // changesNetworks reports whether req changes the networks of the service, and so its tasks.
 func changesNetworks(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) bool {
 	added := slices.ContainsFunc(req.GetNetworksAdd(), func(n *controlv1.NetworkRef) bool { return !strings.EqualFold(n.GetRef(), clusterspec.HostNetwork) })

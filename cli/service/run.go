@@ -7,7 +7,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -109,8 +108,7 @@ func runRequest(c *cli.Context, s *iostreams.Streams) (*controlv1.RunServiceRequ
 func prepareRun(ctx context.Context, c *cli.Context, api *conn.Conn, req *controlv1.RunServiceRequest, limit time.Duration) (err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	// The refusal of the job itself names the role that it needs.
-	if err := conn.NeedFeatureLevel(ctx, api, "service run", featurelevel.Fifth); err != nil && !errdefs.IsPermissionDenied(err) {
+	if err := conn.NeedFeatureLevel(ctx, api, "service run", featurelevel.Fifth); err != nil {
 		return err
 	}
 	if req.GetImage() == "" {

@@ -16,9 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
-	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -45,19 +43,16 @@ func update(s *iostreams.Streams) *cli.Command {
 				if err := readNetworks(c, req); err != nil {
 					return err
 				}
-				if err := checkFeatureLevel(ctx, c, api); err != nil {
+				if err := checkFeatureLevel(ctx, c, api, req.GetTemplate()); err != nil {
 					return err
 				}
-				if req.Canaries, err = readCanaries(ctx, c, api, "canary"); err != nil {
+				if req.Canaries, err = readCanaries(c, "canary"); err != nil {
 					return err
 				}
 				if req.LatestDefaults = c.IsSet("defaults"); req.LatestDefaults && c.String("defaults") != "latest" {
 					return iostreams.UsageError(`--defaults %q: want "latest"`, c.String("defaults"))
 				}
 				if err := checkNewPrivileges(c, v); err != nil {
-					return err
-				}
-				if err := checkTemplateLevel(ctx, api, req.GetTemplate()); err != nil {
 					return err
 				}
 				image := cmp.Or(req.GetTemplate().GetContainer().GetImage(), v.GetTemplate().GetContainer().GetImage())
@@ -68,45 +63,6 @@ func update(s *iostreams.Streams) *cli.Command {
 			})
 		}),
 	}
-}
-
-// checkFeatureLevel refuses flags that need a higher feature level than the swarm has.
-func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-	for _, text := range append(c.StringSlice("mount"), c.StringSlice("mount-add")...) {
-		switch m, _ := spec.ParseMount(text); { // the caller has reported its faults
-		case volumespec.IsCluster(m):
-			return conn.NeedFeatureLevel(ctx, api, "a cluster volume", featurelevel.Fifth)
-		case m.GetVolumeSnapshot() != nil:
-			return conn.NeedFeatureLevel(ctx, api, "volume-snapshot", featurelevel.Fifth)
-		}
-	}
-	for _, name := range []string{"health-http", "health-tcp", "csi-node", "csi-controller"} {
-		if c.String(name) != "" {
-			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fifth)
-		}
-	}
-	for _, name := range []string{"update-prepare", "rollback-prepare", "restart-max-delay"} {
-		if c.IsSet(name) {
-			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fourth)
-		}
-	}
-	if c.IsSet("no-new-privileges") {
-		return conn.NeedFeatureLevel(ctx, api, "--no-new-privileges", featurelevel.Third)
-	}
-	for _, name := range []string{"exclusive", "defaults", "update-wait", "rollback-wait", "endpoint-mode", "network", "network-add", "network-rm", "publish", "publish-add", "publish-rm",
-		"health-cmd", "health-interval", "health-timeout", "health-retries", "health-start-period", "health-start-interval", "no-healthcheck",
-		"log-driver", "log-opt", "mode", "max-concurrent", "schedule", "schedule-timezone", "schedule-overlap", "schedule-deadline", "schedule-keep", "dns", "dns-search", "dns-option", "dns-add", "dns-search-add", "dns-option-add", "secret", "secret-add", "config", "config-add",
-		"init", "memory-swap", "memory-swappiness", "device", "device-add", "generic-resource", "generic-resource-add"} {
-		if c.IsSet(name) && !namesDefault(c, name) {
-			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Second)
-		}
-	}
-	for _, text := range append(c.StringSlice("mount"), c.StringSlice("mount-add")...) {
-		if m, err := spec.ParseMount(text); err == nil && m.GetBindRecursion() != 0 {
-			return conn.NeedFeatureLevel(ctx, api, "bind-recursive", featurelevel.Second)
-		}
-	}
-	return nil
 }
 
 // checkNewPrivileges refuses --no-new-privileges=false if the defaults of the service would forbid them anyway.

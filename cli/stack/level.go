@@ -11,75 +11,71 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/volumespec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A levelNeed is a setting that managers below a feature level would ignore.
-type levelNeed struct {
-	level   uint32
-	setting string
-	at      stackspec.Path
+// keysOfField has the place of a setting below its service in a stack file. The fault for any other setting names the line of
+// the service.
+var keysOfField = map[string][]string{
+	"ContainerSpec.csi_controller":  {"x-skep"},
+	"ContainerSpec.csi_node":        {"x-skep"},
+	"HealthCheck.probe":             {"x-skep"},
+	"Mount.type":                    {"volumes"},
+	"UpdateServiceRequest.canaries": {"x-skep", "canary"},
 }
 
-// levelNeeds returns those of a service.
-func levelNeeds(s stackspec.Service) (needs []levelNeed) {
-	if setting := featurelevel.FourthLevelSetting(s.Template); setting != "" {
-		needs = append(needs, levelNeed{featurelevel.Fourth, setting, s.Path})
-	}
-	if s.Canaries > 0 {
-		needs = append(needs, levelNeed{featurelevel.Fifth, "a canary", s.Path.With("x-skep", "canary")})
-	}
-	if s.Template.GetContainer().GetHealth().GetProbe() != nil {
-		needs = append(needs, levelNeed{featurelevel.Fifth, "health-http or health-tcp", s.Path.With("x-skep")})
-	}
-	c := s.Template.GetContainer()
-	if c.GetCsiNode() != "" || c.GetCsiController() != "" {
-		needs = append(needs, levelNeed{featurelevel.Fifth, "a CSI driver", s.Path.With("x-skep")})
-	}
-	if slices.ContainsFunc(c.GetMounts(), volumespec.IsCluster) {
-		needs = append(needs, levelNeed{featurelevel.Fifth, "a cluster volume", s.Path.With("volumes")})
-	}
-	return needs
-}
-
-// checkLevel adds a fault for each setting that the swarm cannot run yet.
+// checkLevel adds a fault for each setting that the swarm cannot run yet. The check of each request would refuse these
+// settings too, but only in the middle of the deployment.
 func (d *deployment) checkLevel(ctx context.Context) error {
-	var reached uint32
 	for _, s := range d.Services {
-		for _, need := range levelNeeds(s) {
-			if need.level <= reached {
-				continue
-			}
-			switch err := conn.NeedFeatureLevel(ctx, d.api, need.setting, need.level); {
-			case err == nil:
-				reached = need.level
-			case !errdefs.IsFailedPrecondition(err):
+		if err := d.omitFourthLevel(ctx, s); err != nil {
+			return err
+		}
+		needs := featurelevel.Needs(&controlv1.UpdateServiceRequest{Spec: s.Spec, Template: s.Template, Canaries: s.Canaries})
+		if setting := featurelevel.FourthLevelSetting(s.Template); setting != "" {
+			needs = append(needs, featurelevel.Need{Level: featurelevel.Fourth, Title: setting})
+		}
+		for _, need := range slices.CompactFunc(needs, func(a, b featurelevel.Need) bool { return a.Title == b.Title }) {
+			text, err := d.levelFault(ctx, need.Title, need.Level)
+			if err != nil {
 				return err
-			default:
-				if text := err.Error() + "; " + rpc.FeatureLevelHint; need.level != featurelevel.Fourth || !d.omitFourthLevel(s, text) {
-					d.Faults = append(d.Faults, stackspec.Fault{Path: need.at, Text: text})
-				}
+			}
+			if text != "" {
+				d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With(keysOfField[need.Field]...), Text: text})
 			}
 		}
 	}
 	return nil
 }
 
-// omitFourthLevel removes the settings of level 4 that a service can do without, and reports whether no other is left. Docker
-// Swarm ignores an empty entrypoint, so stacks that have one must stay deployable during an upgrade.
-func (d *deployment) omitFourthLevel(s stackspec.Service, why string) bool {
+// levelFault returns the text of the fault for a setting, or "" if the swarm has the level of the setting.
+func (d *deployment) levelFault(ctx context.Context, setting string, level uint32) (string, error) {
+	err := conn.NeedFeatureLevel(ctx, d.api, setting, level)
+	if errdefs.IsFailedPrecondition(err) {
+		return err.Error() + "; " + rpc.FeatureLevelHint, nil
+	}
+	return "", err
+}
+
+// omitFourthLevel removes the settings that a service can do without, if the swarm is below level 4. Docker Swarm ignores an
+// empty entrypoint, so stacks that have one must stay deployable during an upgrade.
+func (d *deployment) omitFourthLevel(ctx context.Context, s stackspec.Service) error {
 	c := s.Template.GetContainer()
-	if c.GetUserns() == modelv1.Userns_USERNS_HOST { // as all containers of this swarm
+	hostUserns, noEntrypoint := c.GetUserns() == modelv1.Userns_USERNS_HOST, clusterspec.IsNoEntrypoint(c.GetCommand())
+	if !hostUserns && !noEntrypoint {
+		return nil
+	}
+	why, err := d.levelFault(ctx, "an empty entrypoint", featurelevel.Fourth)
+	if why == "" {
+		return err
+	}
+	if hostUserns { // all containers of this swarm have it
 		c.Userns = modelv1.Userns_USERNS_UNSPECIFIED
 	}
-	noEntrypoint := clusterspec.IsNoEntrypoint(c.GetCommand())
 	if noEntrypoint {
 		c.Command = nil
-	}
-	fits := featurelevel.FourthLevelSetting(s.Template) == ""
-	if fits && noEntrypoint {
 		d.warn(s.Path.With("entrypoint"), "no effect: %s", why)
 	}
-	return fits
+	return nil
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
 	"github.com/skep-project/skep/cli/man"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -108,9 +107,6 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			}
 			continue
 		}
-		if err := checkSettingsLevel(ctx, c, api, resp.GetCluster().GetSpec(), req.GetSpec()); err != nil {
-			return err
-		}
 		api.Waiting("the swarm to apply the new settings")
 		updated, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
@@ -130,46 +126,6 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return err
 		}
 	}
-}
-
-// checkSettingsLevel returns an error if the flags change settings that some managers may not know.
-func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) error {
-	if changesAddresses(c) {
-		return conn.NeedFeatureLevel(ctx, api, "a floating address", featurelevel.Fifth)
-	}
-	if old.GetDrainDeadline() != spec.GetDrainDeadline() {
-		return conn.NeedFeatureLevel(ctx, api, "--drain-deadline", featurelevel.Fourth)
-	}
-	if old.GetDefaultUserns() != spec.GetDefaultUserns() {
-		return conn.NeedFeatureLevel(ctx, api, "--default-userns", featurelevel.Fourth)
-	}
-	if !proto.Equal(old.GetServiceCerts(), spec.GetServiceCerts()) {
-		return conn.NeedFeatureLevel(ctx, api, "a setting for the certificates of services", featurelevel.Fourth)
-	}
-	if old.GetRootRotation() != spec.GetRootRotation() {
-		return conn.NeedFeatureLevel(ctx, api, "--root-rotation", featurelevel.Fourth)
-	}
-	if !proto.Equal(old.GetBackup(), spec.GetBackup()) {
-		return conn.NeedFeatureLevel(ctx, api, "a schedule for backups", featurelevel.Third)
-	}
-	if old.GetContainerDefaults() != spec.GetContainerDefaults() {
-		return conn.NeedFeatureLevel(ctx, api, "--container-defaults", featurelevel.Third)
-	}
-	for _, name := range []string{"data-path-encryption", "data-path-port", "data-path-mtu", "default-network", "default-addr-pool", "default-addr-pool-mask-length"} {
-		if c.IsSet(name) && !proto.Equal(old.GetNetworks(), spec.GetNetworks()) {
-			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Second)
-		}
-	}
-	if old.GetAutoBalance() != spec.GetAutoBalance() {
-		return conn.NeedFeatureLevel(ctx, api, "--balance", featurelevel.Second)
-	}
-	if old.GetExclusiveGrace() != spec.GetExclusiveGrace() {
-		return conn.NeedFeatureLevel(ctx, api, "--exclusive-grace", featurelevel.Second)
-	}
-	if c.IsSet("witness") && old.GetWitness() != spec.GetWitness() {
-		return conn.NeedFeatureLevel(ctx, api, "--witness", featurelevel.Second)
-	}
-	return nil
 }
 
 // warnOfLockedManagers names the managers that cannot learn that autolock is off before they are unlocked.

@@ -13,7 +13,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -55,11 +54,6 @@ func create(s *iostreams.Streams) *cli.Command {
 
 // Create generates a secret and lets the managers store the join token that req describes.
 func Create(ctx context.Context, api *conn.Conn, req *controlv1.CreateTokenRequest) (ca.Token, *controlv1.CreateTokenResponse, error) {
-	if req.GetGoneAfter() != 0 {
-		if err := conn.NeedFeatureLevel(ctx, api, "--gone-after", featurelevel.Third); err != nil {
-			return ca.Token{}, nil, err
-		}
-	}
 	secret := ca.NewTokenSecret()
 	hash := sha256.Sum256(secret.Reveal())
 	req.SecretHash = hash[:]

@@ -10,21 +10,16 @@
 // states the level that its agent needs. The scheduler does not place it on a node with
 // an older agent, which would ignore the new field and report the task as running.
 //
-// A field of a service declares its level in the .proto file, as in [(level) = 4].
+// A setting declares its level in one place: at its field in the .proto file, as in [(level) = 4]. Clients and managers
+// pass each request to [Needs], which reads these options. level.proto describes them.
 //
 // The package reads plain objects and times, and writes nothing.
 package featurelevel
 
 import (
 	"iter"
-	"maps"
-	"regexp"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,8 +41,10 @@ const (
 	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
 	// private users, trusted images, identities of services and the schedule for root rotations.
 	Fourth uint32 = 4
-	// Fifth is the level of version 0.3 (commit 6ba5c21e). docs/upgrade.md lists what it adds.
+	// Fifth is the level of version 0.3 (commits 6ba5c21e and b260977a). docs/upgrade.md lists what it adds.
 	Fifth uint32 = 5
+	// Sixth is the level after version 0.3. docs/upgrade.md lists what it adds.
+	Sixth uint32 = 6
 )
 
 // RaiseAfter is how long every manager must have supported a level before the leader
@@ -55,60 +52,14 @@ const (
 // version.
 const RaiseAfter = 24 * time.Hour
 
-// OfTemplate returns the lowest level at which an agent can run t.
+// OfTemplate returns the lowest level at which an agent can run t. It can be higher than the level that a request with t
+// needs, because version 0.1 accepts host-gateway and an empty entrypoint, although its agents cannot run them.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
-	level := ForStoring(t)
+	level := Highest(t).Level
 	if FourthLevelSetting(t) != "" {
 		level = max(level, Fourth)
 	}
 	return level
-}
-
-// ForStoring returns the lowest level of a cluster that accepts t. It can be lower than [OfTemplate], because version 0.1
-// accepts host-gateway and an empty entrypoint, although its agents cannot run them.
-func ForStoring(t *modelv1.TaskTemplate) uint32 {
-	level, _ := OfFields(t)
-	return max(level, ofValues(t))
-}
-
-// ofValues returns the level of the values in t that are newer than their fields.
-func ofValues(t *modelv1.TaskTemplate) uint32 {
-	switch c, texts := t.GetContainer(), expandedTexts(t); {
-	case c.GetImage() == clusterspec.BackupImage, secretenv.Any(c.GetEnv()), slices.ContainsFunc(c.GetMounts(), isClusterVolume):
-		return Fifth
-	case slices.ContainsFunc(texts, hasCondition):
-		return Fourth
-	case t.GetDefaults() > 1:
-		return Third
-	case slices.ContainsFunc(c.GetMounts(), IsVolume), slices.ContainsFunc(c.GetCapAdd(), isAll), slices.ContainsFunc(texts, platform.MatchString):
-		return Second
-	}
-	return First
-}
-
-// isAll reports whether a capability stands for all. Agents of the first level cannot add them.
-func isAll(capability string) bool { return strings.EqualFold(capability, "ALL") }
-
-// IsVolume reports whether m is the mount of a volume.
-func IsVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME }
-
-func isClusterVolume(m *modelv1.Mount) bool {
-	return m.GetType() == modelv1.MountType_MOUNT_TYPE_CLUSTER
-}
-
-// platform matches a placeholder for the platform of the node. Agents of the first level
-// reject it.
-var platform = regexp.MustCompile(`\{\{[^}]*\.Node\.Platform\b`)
-
-// expandedTexts returns the texts in which agents replace placeholders.
-func expandedTexts(t *modelv1.TaskTemplate) []string {
-	c := t.GetContainer()
-	texts := append([]string{c.GetHostname(), t.GetLogDriver().GetTag()}, c.GetEnv()...)
-	for _, m := range c.GetMounts() {
-		texts = append(texts, m.GetSource(), m.GetTarget())
-		texts = slices.AppendSeq(slices.AppendSeq(texts, maps.Values(m.GetVolumeOptions())), maps.Values(m.GetVolumeLabels()))
-	}
-	return texts
 }
 
 // OfNode returns the highest level that a node's agent supports.

@@ -12,13 +12,13 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -140,7 +140,7 @@ func (a *admission) chooseDefaults() error {
 		a.template.Defaults = max(a.running.GetDefaults(), swarmDefaults(a.tx.Snapshot))
 	}
 	if a.latestDefaults && a.template.GetDefaults() == 0 {
-		return request.RefuseLevel("the latest defaults need", featurelevel.Second, a.tx.FeatureLevel())
+		return request.CheckNeed(a.tx.Snapshot, featurelevel.OfField(&controlv1.UpdateServiceRequest{}, "latest_defaults"))
 	}
 	return nil
 }
@@ -203,17 +203,13 @@ func (a *admission) prepareMountsAndHostPorts() error {
 
 // checkFeatureLevel refuses settings that some managers may not know.
 func (a *admission) checkFeatureLevel() error {
-	has := a.tx.FeatureLevel()
-	if needs, setting := featurelevel.OfFields(a.spec); needs > has {
-		return request.RefuseLevel("the setting "+setting+" needs", needs, has)
+	if err := request.CheckLevel(a.tx.Snapshot, a.spec); err != nil {
+		return err
 	}
-	if has < featurelevel.Fifth && secretenv.Any(a.template.GetContainer().GetEnv()) {
-		return request.RefuseLevel("a secret in a variable needs", featurelevel.Fifth, has)
+	if proto.Equal(a.template, a.running) {
+		return nil
 	}
-	if needs := featurelevel.ForStoring(a.template); needs > has && !proto.Equal(a.template, a.running) {
-		return request.RefuseLevel("the service needs", needs, has)
-	}
-	return nil
+	return request.CheckLevel(a.tx.Snapshot, a.template)
 }
 
 func (a *admission) revise() error { return a.chooseTarget() }

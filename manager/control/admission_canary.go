@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,9 +44,11 @@ func (a *admission) setCanaries() error {
 }
 
 func (a *admission) checkCanaryRequest() error {
-	switch name, level := a.svc.GetSpec().GetName(), a.tx.FeatureLevel(); {
-	case level < featurelevel.Fifth:
-		return request.RefuseLevel("a canary needs", featurelevel.Fifth, level)
+	// A dry run does not pass request.Change, which checks the level of a real update.
+	if err := request.CheckNeed(a.tx.Snapshot, featurelevel.OfField(&controlv1.UpdateServiceRequest{}, "canaries")); err != nil {
+		return err
+	}
+	switch name := a.svc.GetSpec().GetName(); {
 	case a.origin == rollback:
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: a rollback cannot set the number of canaries", name)
 	case a.svc.GetSpec().GetReplicated() == nil:

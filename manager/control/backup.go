@@ -10,9 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -34,9 +32,6 @@ func (s *Server) rescheduleBackups(snap *store.Snapshot, c *modelv1.Cluster, ret
 	schedule := c.GetSpec().GetBackup()
 	if proto.Equal(schedule, snap.Cluster().GetSpec().GetBackup()) && (!retry || c.GetBackups().GetFailures() == 0) {
 		return nil
-	}
-	if has := snap.FeatureLevel(); has < featurelevel.Third {
-		return request.RefuseLevel("scheduled backups need", featurelevel.Third, has)
 	}
 	if c.GetFips() && schedule.GetEvery() != 0 {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "schedule backups: the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved"),

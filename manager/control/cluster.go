@@ -11,8 +11,8 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/networkspec"
@@ -99,28 +99,15 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if have := c.GetMeta().GetVersion(); have != msg.GetVersion() && msg.GetVersion() != 0 {
 			return request.OutOfSequence("the swarm", have, msg.GetVersion())
 		}
-		if err := checkNetworkChange(tx.Snapshot, msg.GetSpec()); err != nil {
+		spec := completeSettings(c.GetSpec(), msg.GetSpec())
+		if err := request.CheckLevel(tx.Snapshot, changedSettings(c.GetSpec(), spec)); err != nil {
 			return err
 		}
-		if has := tx.FeatureLevel(); msg.GetSpec().GetAutoBalance() && has < featurelevel.Second {
-			return request.RefuseLevel("automatic balancing needs", featurelevel.Second, has)
-		}
-		if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetSpec().GetWitness() != c.GetSpec().GetWitness() {
-			return request.RefuseLevel("a witness needs", featurelevel.Second, has)
-		}
-		if has := tx.FeatureLevel(); msg.GetSpec().GetExclusiveGrace() != 0 && has < featurelevel.Second {
-			return request.RefuseLevel("the exclusive grace period needs", featurelevel.Second, has)
-		}
-		if has := tx.FeatureLevel(); msg.GetSpec().GetDrainDeadline() != 0 && has < featurelevel.Fourth {
-			return request.RefuseLevel("a deadline for drains needs", featurelevel.Fourth, has)
-		}
-		if has := tx.FeatureLevel(); msg.GetSpec().GetRootRotation() != 0 && has < featurelevel.Fourth {
-			return request.RefuseLevel("a schedule for root rotations needs", featurelevel.Fourth, has)
+		if err := checkNetworkChange(tx.Snapshot, spec); err != nil {
+			return err
 		}
 		c = proto.CloneOf(c)
-		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
-			return err
-		}
+		c.Spec = spec
 		if err := cmp.Or(checkRootSchedule(tx.Snapshot, c), applyCertSettings(tx.Snapshot, c)); err != nil {
 			return err
 		}
@@ -143,6 +130,32 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		return nil, err
 	}
 	return &controlv1.UpdateClusterResponse{Cluster: publicCluster(s.snapshot().Cluster())}, nil
+}
+
+// completeSettings returns the settings to store for a request. Clients that do not know the container defaults, the default
+// user namespace or the settings for the certificates of services send none, and the swarm keeps the old ones.
+func completeSettings(old, requested *modelv1.ClusterSpec) *modelv1.ClusterSpec {
+	spec := proto.CloneOf(requested)
+	spec.ContainerDefaults = cmp.Or(spec.GetContainerDefaults(), old.GetContainerDefaults())
+	spec.DefaultUserns = containerspec.StoredUserns(spec.GetDefaultUserns(), old.GetDefaultUserns())
+	if spec.GetServiceCerts() == nil {
+		spec.ServiceCerts = old.GetServiceCerts()
+	} else if proto.Size(spec.GetServiceCerts()) == 0 {
+		spec.ServiceCerts = nil
+	}
+	return spec
+}
+
+// changedSettings returns spec without the settings that old has too. An older leader stores settings that it does not know,
+// and these must not block other changes.
+func changedSettings(old, spec *modelv1.ClusterSpec) *modelv1.ClusterSpec {
+	changed := &modelv1.ClusterSpec{}
+	for f, value := range spec.ProtoReflect().Range {
+		if !old.ProtoReflect().Has(f) || !old.ProtoReflect().Get(f).Equal(value) {
+			changed.ProtoReflect().Set(f, value)
+		}
+	}
+	return changed
 }
 
 // checkRootSchedule returns an error if the schedule for root rotations in c does not fit the root or a join token.
@@ -225,9 +238,6 @@ func checkNetworkChange(snap *store.Snapshot, spec *modelv1.ClusterSpec) error {
 	old, settings := snap.Cluster().GetSpec().GetNetworks(), spec.GetNetworks()
 	if proto.Equal(old, settings) {
 		return nil
-	}
-	if err := networkLevel(snap); err != nil {
-		return err
 	}
 	if err := checkDataPathPort(snap, settings); err != nil {
 		return err

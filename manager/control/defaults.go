@@ -1,15 +1,10 @@
 package control
 
 import (
-	"cmp"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -50,21 +45,6 @@ func defaultsWarnings(tx *store.Tx, svc *modelv1.Service) []string {
 	}
 	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,
 		svc.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
-}
-
-// withContainerDefaults returns the settings to store for a request. Clients that do not know the container defaults or the
-// default user namespace send none, and the swarm keeps its own.
-func withContainerDefaults(snap *store.Snapshot, spec *modelv1.ClusterSpec) (*modelv1.ClusterSpec, error) {
-	if has := snap.FeatureLevel(); spec.GetContainerDefaults() != 0 && has < featurelevel.Third {
-		return nil, request.RefuseLevel("a choice of container defaults needs", featurelevel.Third, has)
-	}
-	spec = proto.CloneOf(spec)
-	spec.ContainerDefaults = cmp.Or(spec.GetContainerDefaults(), snap.Cluster().GetSpec().GetContainerDefaults())
-	spec.DefaultUserns = containerspec.StoredUserns(spec.GetDefaultUserns(), snap.Cluster().GetSpec().GetDefaultUserns())
-	if has := snap.FeatureLevel(); spec.GetDefaultUserns() != modelv1.Userns_USERNS_UNSPECIFIED && has < featurelevel.Fourth {
-		return nil, request.RefuseLevel("private users need", featurelevel.Fourth, has)
-	}
-	return spec, nil
 }
 
 // omitNoNewPrivileges keeps that setting from being added below the feature level that stores it. There, no container

@@ -82,7 +82,7 @@ func TestARevisionAboveTheClustersLevelIsRefused(t *testing.T) {
 	_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
 	})
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the latest defaults need feature level 2") {
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the latest defaults needs feature level 2") {
 		t.Errorf("latest defaults at feature level 1: got error %v, want FailedPrecondition", err)
 	}
 	err = w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Init = true })
@@ -156,7 +156,7 @@ func TestHealthCheckNeedsTheFeatureLevel(t *testing.T) {
 	req := web()
 	req.Template.Container.Health = &modelv1.HealthCheck{Test: []string{"NONE"}}
 	_, err := w.CreateService(w.Ctx(), req)
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the setting container.health needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
 		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
 	}
 	w.RaiseToLevelTwo()
@@ -169,7 +169,7 @@ func TestSettingsForNameResolutionNeedTheFeatureLevel(t *testing.T) {
 	req := web()
 	req.Template.Container.Dns = &modelv1.DNSConfig{Options: []string{"rotate"}}
 	_, err := w.CreateService(w.Ctx(), req)
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the setting container.dns needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
 		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
 	}
 	w.RaiseToLevelTwo()

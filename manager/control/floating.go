@@ -16,7 +16,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -31,9 +30,6 @@ func editedAddresses(snap *store.Snapshot, msg *controlv1.UpdateClusterRequest) 
 	old := snap.Cluster().GetFloatingAddresses()
 	if len(msg.GetAddAddresses())+len(msg.GetRemoveAddresses()) == 0 {
 		return old, nil
-	}
-	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
-		return nil, request.RefuseLevel("a floating address needs", featurelevel.Fifth, has)
 	}
 	list, err := floatingspec.Edit(old, msg.GetAddAddresses(), msg.GetRemoveAddresses())
 	if err != nil {

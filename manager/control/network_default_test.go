@@ -142,7 +142,7 @@ func TestAServiceThatLosesItsLastNetworkGetsTheDefault(t *testing.T) {
 func TestTheDefaultIsTheHostsNetworkUntilTheSwarmCanHaveNetworks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.WantRefusal(w.SetNetworks(isolated()), errdefs.IsFailedPrecondition, "networks need feature level 2, and the swarm is at level 1", "")
+	w.WantRefusal(w.SetNetworks(isolated()), errdefs.IsFailedPrecondition, "a setting for networks needs feature level 2, and the swarm is at level 1", "")
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.Spec.Networks = isolated()
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})

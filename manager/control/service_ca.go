@@ -25,8 +25,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const certificatesNeed = "certificates for services need"
-
 // RotateServiceCA replaces the keys that sign for services.
 func (s *Server) RotateServiceCA(ctx context.Context, msg *controlv1.RotateServiceCARequest) (*controlv1.RotateServiceCAResponse, error) {
 	var keys serviceca.Keys
@@ -44,7 +42,7 @@ func nextServiceKeys(ctx context.Context, snap *store.Snapshot, msg *controlv1.R
 	c, isGiven := snap.Cluster(), len(msg.GetChain())+len(msg.GetKey()) > 0
 	switch has := snap.FeatureLevel(); {
 	case has < featurelevel.Fourth:
-		return keys, request.RefuseLevel(certificatesNeed, featurelevel.Fourth, has)
+		return keys, request.RefuseLevel("certificates for services need", featurelevel.Fourth, has)
 	case !isAdmin(ctx) && (isGiven || msg.GetNow() || msg.GetGenerate()):
 		return keys, rpc.Errorf(errdefs.ErrPermissionDenied, "rotate the CA of the services: only an admin may use --now, --generate or --ca-cert")
 	case !isGiven && !msg.GetNow() && !msg.GetGenerate() && serviceca.NewestRoot(c.GetServiceCa()).GetGiven():
@@ -71,17 +69,10 @@ func (s *Server) prepareIdentity(ctx context.Context, t *modelv1.TaskTemplate) e
 // nodes renew them.
 func applyCertSettings(snap *store.Snapshot, c *modelv1.Cluster) error {
 	old, spec := snap.Cluster().GetSpec().GetServiceCerts(), c.GetSpec()
-	if spec.GetServiceCerts() == nil {
-		spec.ServiceCerts = old
-	} else if proto.Size(spec.GetServiceCerts()) == 0 {
-		spec.ServiceCerts = nil
-	}
-	switch has := snap.FeatureLevel(); {
-	case proto.Equal(old, spec.GetServiceCerts()):
+	if proto.Equal(old, spec.GetServiceCerts()) {
 		return nil
-	case has < featurelevel.Fourth:
-		return request.RefuseLevel(certificatesNeed, featurelevel.Fourth, has)
-	case c.GetServiceCa() != nil:
+	}
+	if c.GetServiceCa() != nil {
 		expiry, reserve := identityspec.Lifetimes(old, nil)
 		c.ServiceCa.Number = serviceca.NewNumber()
 		c.ServiceCa.FormerSettingsUntil = max(c.GetServiceCa().GetFormerSettingsUntil(), time.Now().Add(max(expiry, reserve)).UnixNano())

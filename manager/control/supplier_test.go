@@ -48,12 +48,15 @@ func (w *world) rotateIfChanged(ctx context.Context, ref, data string) (*control
 func TestASupplierNeedsLevelFiveAndUpToTwentyExactNames(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
-	for names, want := range map[string]string{"": "0 secrets", strings.Repeat("a ", 21): "want 1 to 20", "db-*": `name "db-*"`, "key": "the role supplier needs feature level 5"} {
+	_, err := w.createSupplier(supplierRole, "key")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the role supplier needs feature level 5", rpc.FeatureLevelHint)
+	w, _ = newSupplierWorld(t, "key")
+	for names, want := range map[string]string{"": "0 secrets", strings.Repeat("a ", 21): "want 1 to 20", "db-*": `name "db-*"`} {
 		if _, err := w.createSupplier(supplierRole, strings.Fields(names)...); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("secrets %q: %v, want %q", names, err, want)
 		}
 	}
-	_, err := w.createSupplier(modelv1.UserRole_USER_ROLE_OPERATOR, "key")
+	_, err = w.createSupplier(modelv1.UserRole_USER_ROLE_OPERATOR, "key")
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "only a supplier", "")
 }
 

@@ -12,11 +12,9 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -84,9 +82,6 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 		}
 		if err := refuseTokens(c); err != nil {
 			return err
-		}
-		if has := tx.FeatureLevel(); msg.GetGoneAfter() != 0 && has < featurelevel.Third {
-			return request.RefuseLevel("the removal of gone nodes needs", featurelevel.Third, has)
 		}
 		if err := checkTokenLimit(tx.Snapshot); err != nil {
 			return err

@@ -131,9 +131,6 @@ func (s *Server) createUser(ctx context.Context, tx *store.Tx, x id.ID, msg *con
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d users", maxUsers),
 			"remove users that are not needed: ctl user rm USER")
 	}
-	if err := teams.CheckRoleLevel(tx.Snapshot, msg.GetRole()); err != nil {
-		return err
-	}
 	if err := teams.Hold(tx, msg.GetGrants()); err != nil {
 		return err
 	}

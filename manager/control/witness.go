@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -58,9 +57,6 @@ func otherWitness(snap *store.Snapshot, n *modelv1.Node) *modelv1.Node {
 
 // checkNewWitness returns an error if a node cannot be the witness.
 func checkNewWitness(snap *store.Snapshot, n *modelv1.Node, ref string) error {
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel("a witness needs", featurelevel.Second, has)
-	}
 	member := snap.MemberByNode(idOf(n.GetId()))
 	if n.GetRole() == manager || n.GetSpec().GetRole() == manager || member != nil && !store.IsWitness(member) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is a manager, which votes already; the witness is a worker", ref),

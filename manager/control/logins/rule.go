@@ -28,9 +28,6 @@ func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRe
 		Id: id.New().Bytes(), Claims: asked.GetClaims(), Role: asked.GetRole(), Grants: asked.GetGrants(), Secrets: teams.SortedSecrets(asked.GetSecrets()),
 	}
 	a, err := s.editIssuer(ctx, msg, issuerID(msg.GetRef()), func(tx *store.Tx, i *modelv1.Issuer) error {
-		if err := teams.CheckRoleLevel(tx.Snapshot, rule.GetRole()); err != nil {
-			return err
-		}
 		var f faults.List
 		login.CheckRule(&f, i.GetSpec(), rule.GetClaims())
 		teams.ValidateRole(&f, rule.GetRole(), rule.GetGrants())

@@ -1,5 +1,5 @@
 // Package request carries out what all handlers of the control API owe a request. Change commits it once, however often
-// the client sends it. A UseRecorder records what the log does not show. RefuseLevel refuses what the swarm does not
+// the client sends it. A UseRecorder records what the log does not show. CheckLevel refuses what the swarm does not
 // support yet.
 //
 // The handlers check the content of a request. Package rpc authorizes the caller, and package store keeps the answers.
@@ -61,7 +61,7 @@ type Answer struct {
 }
 
 // Change makes the change that msg requests. A repeated request changes nothing and gets
-// the first answer.
+// the first answer. Change refuses a request with a setting above the feature level of the swarm.
 //
 // prepare checks the request and returns the id of its object, or the zero id for the
 // cluster. It does not run for a repeated request, because the retry of a removal does not
@@ -77,6 +77,9 @@ func Change(ctx context.Context, db *store.DB, msg Message, prepare func(*store.
 		if err != nil || a.Repeated {
 			return a, err
 		}
+	}
+	if err := CheckLevel(snap, msg, completedSettings...); err != nil {
+		return Answer{}, err
 	}
 	x, err := prepare(snap)
 	if err != nil {
@@ -111,12 +114,6 @@ func update(ctx context.Context, db *store.DB, req *logv1.Request, fn func(*stor
 		a.Object = d.Objects[0]
 	}
 	return a, nil
-}
-
-// RefuseLevel returns the error for a feature that needs a higher feature level; what is
-// the subject and verb of the message.
-func RefuseLevel(what string, needs, has uint32) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s feature level %d, and the swarm is at level %d", what, needs, has), rpc.FeatureLevelHint)
 }
 
 // OutOfSequence returns the error for a change that is based on an old version.

@@ -4,11 +4,9 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -59,17 +57,6 @@ func ValidateSecrets(f *faults.List, role modelv1.UserRole, names []string) {
 // SortedSecrets returns the names as a user or a rule stores them: sorted, and each one once.
 func SortedSecrets(names []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(names)))
-}
-
-// CheckRoleLevel returns an error if the feature level of the swarm lacks the role.
-func CheckRoleLevel(snap *store.Snapshot, role modelv1.UserRole) error {
-	switch has := snap.FeatureLevel(); {
-	case role == modelv1.UserRole_USER_ROLE_DISCOVERY && has < featurelevel.Second:
-		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
-	case role == modelv1.UserRole_USER_ROLE_SUPPLIER && has < featurelevel.Fifth:
-		return request.RefuseLevel("the role supplier needs", featurelevel.Fifth, has)
-	}
-	return nil
 }
 
 // Hold returns an error if the team of a grant does not exist. The transaction then conflicts with the removal of one.

@@ -1420,9 +1420,9 @@ type UpdateClusterRequest struct {
 	// If the last scheduled backup has failed, the next one is due at once, also if the
 	// schedule stays the same.
 	RetryBackup bool `protobuf:"varint,21,opt,name=retry_backup,json=retryBackup,proto3" json:"retry_backup,omitempty"`
-	// Floating addresses to add, or whose options to replace. Their candidates are ignored. From feature level 5.
+	// Floating addresses to add, or whose options to replace. Their candidates are ignored.
 	AddAddresses []*v1.FloatingAddress `protobuf:"bytes,22,rep,name=add_addresses,json=addAddresses,proto3" json:"add_addresses,omitempty"`
-	// Floating addresses to remove before that. From feature level 5.
+	// Floating addresses to remove before that.
 	RemoveAddresses []string `protobuf:"bytes,23,rep,name=remove_addresses,json=removeAddresses,proto3" json:"remove_addresses,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3942,8 +3942,7 @@ type UpdateServiceRequest struct {
 	NetworksAdd []*NetworkRef `protobuf:"bytes,10,rep,name=networks_add,json=networksAdd,proto3" json:"networks_add,omitempty"`
 	// See Service.docker_spelling. Empty: the stored one stays.
 	DockerSpelling []byte `protobuf:"bytes,20,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
-	// See Service.canaries. 0: an update with canaries keeps their number, and any other has none. Managers before feature
-	// level 5 ignore the field, so a client must check the level first.
+	// See Service.canaries. 0: an update with canaries keeps their number, and any other has none.
 	Canaries      uint64 `protobuf:"varint,21,opt,name=canaries,proto3" json:"canaries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8375,7 +8374,6 @@ type RotateUnlockKeyRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The next key in its text form, which the caller has already stored. Never logged. Empty: the leader generates it.
-	// From feature level 4.
 	UnlockKey string `protobuf:"bytes,2,opt,name=unlock_key,json=unlockKey,proto3" json:"unlock_key,omitempty"`
 	// With unlock_key: the number of the key that it replaces. The request is refused unless every manager uses that one.
 	Replaces uint64 `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
@@ -9354,7 +9352,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9452,16 +9450,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\"O\n" +
 	"\x19RaiseFeatureLevelResponse\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
-	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xc9\x02\n" +
+	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\x8b\x03\n" +
 	"\x14UpdateClusterRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
 	"\x04spec\x18\x03 \x01(\v2\x1a.skep.model.v1.ClusterSpecR\x04spec\x125\n" +
-	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12!\n" +
-	"\fretry_backup\x18\x15 \x01(\bR\vretryBackup\x12C\n" +
-	"\radd_addresses\x18\x16 \x03(\v2\x1e.skep.model.v1.FloatingAddressR\faddAddresses\x12)\n" +
-	"\x10remove_addresses\x18\x17 \x03(\tR\x0fremoveAddresses\"I\n" +
+	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12+\n" +
+	"\fretry_backup\x18\x15 \x01(\bB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\vretryBackup\x12_\n" +
+	"\radd_addresses\x18\x16 \x03(\v2\x1e.skep.model.v1.FloatingAddressB\x1a\xa8\xbb\x18\x05\xba\xbb\x18\x12a floating addressR\faddAddresses\x12E\n" +
+	"\x10remove_addresses\x18\x17 \x03(\tB\x1a\xa8\xbb\x18\x05\xba\xbb\x18\x12a floating addressR\x0fremoveAddresses\"I\n" +
 	"\x15UpdateClusterResponse\x120\n" +
 	"\acluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterR\acluster\">\n" +
 	"\x13GetJoinTokenRequest\x12'\n" +
@@ -9493,14 +9491,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x18REACHABILITY_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REACHABILITY_UNKNOWN\x10\x01\x12\x1c\n" +
 	"\x18REACHABILITY_UNREACHABLE\x10\x02\x12\x1a\n" +
-	"\x16REACHABILITY_REACHABLE\x10\x03\"n\n" +
+	"\x16REACHABILITY_REACHABLE\x10\x03\"x\n" +
 	"\x10ListNodesRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"0\n" +
+	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"0\n" +
 	"\x04Page\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\rR\x04size\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\fR\x05after\"\xe9\x02\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\"\xf3\x02\n" +
 	"\x06Filter\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
@@ -9513,8 +9511,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05modes\x18\t \x03(\tR\x05modes\x12\x1f\n" +
 	"\vnode_labels\x18\n" +
 	" \x03(\tR\n" +
-	"nodeLabels\x12\x1a\n" +
-	"\bnetworks\x18\v \x03(\tR\bnetworks\"w\n" +
+	"nodeLabels\x12$\n" +
+	"\bnetworks\x18\v \x03(\tB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\bnetworks\"w\n" +
 	"\x11ListNodesResponse\x12/\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x19.skep.control.v1.NodeViewR\x05nodes\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\x12\x1b\n" +
@@ -9552,7 +9550,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"node_names\x18\x02 \x03(\v28.skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntryR\tnodeNames\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x05\n" +
 	"\x11UpdateNodeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9564,11 +9562,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"labels_add\x18\x06 \x03(\v21.skep.control.v1.UpdateNodeRequest.LabelsAddEntryR\tlabelsAdd\x12\x1b\n" +
 	"\tlabels_rm\x18\a \x03(\tR\blabelsRm\x12\x17\n" +
 	"\x04name\x18\b \x01(\tH\x02R\x04name\x88\x01\x01\x12\x16\n" +
-	"\x06revoke\x18\t \x01(\bR\x06revoke\x12\x1d\n" +
+	"\x06revoke\x18\t \x01(\bR\x06revoke\x120\n" +
 	"\awitness\x18\n" +
-	" \x01(\bH\x03R\awitness\x88\x01\x01\x12'\n" +
-	"\x0freplace_witness\x18\v \x01(\bR\x0ereplaceWitness\x12\x1f\n" +
-	"\bdeadline\x18\f \x01(\x03H\x04R\bdeadline\x88\x01\x01\x1a<\n" +
+	" \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessH\x03R\awitness\x88\x01\x01\x12:\n" +
+	"\x0freplace_witness\x18\v \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessR\x0ereplaceWitness\x12)\n" +
+	"\bdeadline\x18\f \x01(\x03B\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01H\x04R\bdeadline\x88\x01\x01\x1a<\n" +
 	"\x0eLabelsAddEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\a\n" +
@@ -9604,15 +9602,15 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"@\n" +
 	"\x12RemoveNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xc2\x02\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xdf\x02\n" +
 	"\x14CreateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12.\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x03 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12@\n" +
-	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x127\n" +
-	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefR\bnetworks\x12'\n" +
-	"\x0fdocker_spelling\x18\x06 \x01(\fR\x0edockerSpelling\"8\n" +
+	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12J\n" +
+	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\bnetworks\x121\n" +
+	"\x0fdocker_spelling\x18\x06 \x01(\fB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0edockerSpelling\"8\n" +
 	"\n" +
 	"NetworkRef\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x18\n" +
@@ -9638,11 +9636,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\asubnets\x18\x03 \x03(\tR\asubnets\x12\x12\n" +
-	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\"q\n" +
+	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\"{\n" +
 	"\x13ListServicesRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"m\n" +
+	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"m\n" +
 	"\x14ListServicesResponse\x128\n" +
 	"\bservices\x18\x01 \x03(\v2\x1c.skep.control.v1.ServiceViewR\bservices\x12\x1b\n" +
 	"\tnext_page\x18\n" +
@@ -9650,7 +9648,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11GetServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"L\n" +
 	"\x12GetServiceResponse\x126\n" +
-	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xf7\x03\n" +
+	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xe2\x04\n" +
 	"\x14UpdateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9659,14 +9657,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04spec\x18\x04 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x05 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12\x1a\n" +
 	"\brollback\x18\x06 \x01(\bR\brollback\x12@\n" +
-	"\rregistry_auth\x18\a \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12'\n" +
-	"\x0flatest_defaults\x18\b \x01(\bR\x0elatestDefaults\x12\x1f\n" +
-	"\vnetworks_rm\x18\t \x03(\tR\n" +
-	"networksRm\x12>\n" +
+	"\rregistry_auth\x18\a \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12P\n" +
+	"\x0flatest_defaults\x18\b \x01(\bB'\xa8\xbb\x18\x02\xba\xbb\x18\x1fa change to the latest defaultsR\x0elatestDefaults\x122\n" +
+	"\vnetworks_rm\x18\t \x03(\tB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\n" +
+	"networksRm\x12Q\n" +
 	"\fnetworks_add\x18\n" +
-	" \x03(\v2\x1b.skep.control.v1.NetworkRefR\vnetworksAdd\x12'\n" +
-	"\x0fdocker_spelling\x18\x14 \x01(\fR\x0edockerSpelling\x12\x1a\n" +
-	"\bcanaries\x18\x15 \x01(\x04R\bcanaries\"\x88\x01\n" +
+	" \x03(\v2\x1b.skep.control.v1.NetworkRefB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\vnetworksAdd\x121\n" +
+	"\x0fdocker_spelling\x18\x14 \x01(\fB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0edockerSpelling\x12,\n" +
+	"\bcanaries\x18\x15 \x01(\x04B\x10\xa8\xbb\x18\x05\xba\xbb\x18\ba canaryR\bcanaries\"\x88\x01\n" +
 	"\x15UpdateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -9775,12 +9773,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"B\n" +
 	"\x14RemoveConfigResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa5\x01\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xaf\x01\n" +
 	"\x13ResolveImageRequest\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12@\n" +
 	"\rregistry_auth\x18\x02 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12\x1c\n" +
-	"\tplatforms\x18\x03 \x01(\bR\tplatforms\x12\x18\n" +
-	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
+	"\tplatforms\x18\x03 \x01(\bR\tplatforms\x12\"\n" +
+	"\aservice\x18\x04 \x01(\tB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
 	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\x94\x03\n" +
@@ -9798,22 +9796,22 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\anext_at\x18\n" +
 	" \x01(\x03R\x06nextAt\x12\x1d\n" +
 	"\n" +
-	"must_leave\x18\v \x01(\bR\tmustLeave\"\xa2\x01\n" +
+	"must_leave\x18\v \x01(\bR\tmustLeave\"\xc0\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\x12\x14\n" +
-	"\x05pulls\x18\v \x01(\bR\x05pulls\x12\x1c\n" +
-	"\ttemplates\x18\f \x01(\bR\ttemplates\"s\n" +
+	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\x12\x1e\n" +
+	"\x05pulls\x18\v \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05pulls\x12&\n" +
+	"\ttemplates\x18\f \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\ttemplates\"s\n" +
 	"\x11ListTasksResponse\x12/\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x19.skep.control.v1.TaskViewR\x05tasks\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
 	"\tnext_page\x18\n" +
-	" \x01(\fR\bnextPage\"S\n" +
+	" \x01(\fR\bnextPage\"g\n" +
 	"\x13WatchServiceRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x14\n" +
-	"\x05parts\x18\x02 \x01(\bR\x05parts\x12\x14\n" +
-	"\x05pulls\x18\x03 \x01(\bR\x05pulls\"\x85\x02\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x1e\n" +
+	"\x05parts\x18\x02 \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05parts\x12\x1e\n" +
+	"\x05pulls\x18\x03 \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05pulls\"\x85\x02\n" +
 	"\x14WatchServiceResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x126\n" +
 	"\aservice\x18\x02 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\x12/\n" +
@@ -9863,21 +9861,21 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05roots\x18\x04 \x03(\fR\x05roots\x123\n" +
 	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"D\n" +
 	"\rLoginResponse\x123\n" +
-	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\xdf\x01\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\x94\x02\n" +
 	"\x11CreateUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12\x10\n" +
 	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x10\n" +
-	"\x03csr\x18\x05 \x01(\fR\x03csr\x12,\n" +
-	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12\x18\n" +
-	"\asecrets\x18\a \x03(\tR\asecrets\"I\n" +
+	"\x03csr\x18\x05 \x01(\fR\x03csr\x12F\n" +
+	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantB\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a teamR\x06grants\x123\n" +
+	"\asecrets\x18\a \x03(\tB\x19\xa8\xbb\x18\x05\xba\xbb\x18\x11the role supplierR\asecrets\"I\n" +
 	"\x12CreateUserResponse\x123\n" +
-	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
-	"\x10ListUsersRequest\x12)\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"G\n" +
+	"\x10ListUsersRequest\x123\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"m\n" +
+	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"m\n" +
 	"\x11ListUsersResponse\x12)\n" +
 	"\x05users\x18\x01 \x03(\v2\x13.skep.model.v1.UserR\x05users\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
@@ -9915,7 +9913,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13ListManagersRequest\"a\n" +
 	"\x14ListManagersResponse\x123\n" +
 	"\bmanagers\x18\x01 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x12\x14\n" +
-	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xaa\x03\n" +
+	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xcd\x03\n" +
 	"\x12CreateTokenRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1f\n" +
@@ -9929,19 +9927,19 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04from\x18\b \x03(\tR\x04from\x12G\n" +
 	"\x06labels\x18\t \x03(\v2/.skep.control.v1.CreateTokenRequest.LabelsEntryR\x06labels\x12\x18\n" +
 	"\aapprove\x18\n" +
-	" \x01(\bR\aapprove\x12\x1d\n" +
+	" \x01(\bR\aapprove\x12@\n" +
 	"\n" +
-	"gone_after\x18\v \x01(\x03R\tgoneAfter\x1a9\n" +
+	"gone_after\x18\v \x01(\x03B!\xa8\xbb\x18\x03\xba\xbb\x18\x19the removal of gone nodesR\tgoneAfter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
 	"\x13CreateTokenResponse\x12.\n" +
 	"\x05token\x18\x01 \x01(\v2\x18.skep.model.v1.JoinTokenR\x05token\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04fips\x18( \x01(\bR\x04fips\">\n" +
-	"\x11ListTokensRequest\x12)\n" +
+	"\x04fips\x18( \x01(\bR\x04fips\"H\n" +
+	"\x11ListTokensRequest\x123\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"u\n" +
+	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"u\n" +
 	"\x12ListTokensResponse\x120\n" +
 	"\x06tokens\x18\x01 \x03(\v2\x18.skep.model.v1.JoinTokenR\x06tokens\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
@@ -9977,14 +9975,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06behind\x18\x03 \x03(\tR\x06behind\"\x84\x01\n" +
+	"\x06behind\x18\x03 \x03(\tR\x06behind\"\x85\x02\n" +
 	"\x16RotateUnlockKeyRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1d\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12H\n" +
 	"\n" +
-	"unlock_key\x18\x02 \x01(\tR\tunlockKey\x12\x1a\n" +
-	"\breplaces\x18\x03 \x01(\x04R\breplaces\x12\x10\n" +
-	"\x03job\x18\x04 \x01(\fR\x03job\"P\n" +
+	"unlock_key\x18\x02 \x01(\tB)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\tunlockKey\x12E\n" +
+	"\breplaces\x18\x03 \x01(\x04B)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\breplaces\x12;\n" +
+	"\x03job\x18\x04 \x01(\fB)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\x03job\"P\n" +
 	"\x17RotateUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +

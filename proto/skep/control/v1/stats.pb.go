@@ -7,6 +7,7 @@
 package controlv1
 
 import (
+	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -600,11 +601,11 @@ var File_skep_control_v1_stats_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\"Y\n" +
+	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\"m\n" +
 	"\x11WatchStatsRequest\x12\x12\n" +
-	"\x04refs\x18\x01 \x03(\tR\x04refs\x12\x1a\n" +
-	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x14\n" +
-	"\x05nodes\x18\x03 \x01(\bR\x05nodes\"\xaf\x01\n" +
+	"\x04refs\x18\x01 \x03(\tR\x04refs\x12$\n" +
+	"\binterval\x18\x02 \x01(\x03B\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\binterval\x12\x1e\n" +
+	"\x05nodes\x18\x03 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x05nodes\"\xaf\x01\n" +
 	"\x12WatchStatsResponse\x120\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.control.v1.TaskUsageR\x05tasks\x127\n" +
 	"\atargets\x18\x02 \x01(\v2\x1d.skep.control.v1.StatsTargetsR\atargets\x12.\n" +

@@ -182,15 +182,15 @@ var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xf3\x01\n" +
+	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x90\x02\n" +
 	"\vHealthCheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x18\n" +
 	"\atimeout\x18\x03 \x01(\x03R\atimeout\x12\x18\n" +
 	"\aretries\x18\x04 \x01(\rR\aretries\x12!\n" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
-	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x126\n" +
-	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB\x04\xa8\xbb\x18\x05R\x05probe\">\n" +
+	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x12S\n" +
+	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\">\n" +
 	"\vHealthProbe\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1b\n" +
 	"\thttp_path\x18\x02 \x01(\tR\bhttpPathB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"

@@ -38,19 +38,64 @@ var file_skep_model_v1_level_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "varint,50102,opt,name=ignorable",
 		Filename:      "skep/model/v1/level.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*string)(nil),
+		Field:         50103,
+		Name:          "skep.model.v1.title",
+		Tag:           "bytes,50103,opt,name=title",
+		Filename:      "skep/model/v1/level.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.EnumValueOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50101,
+		Name:          "skep.model.v1.value_level",
+		Tag:           "varint,50101,opt,name=value_level",
+		Filename:      "skep/model/v1/level.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.EnumValueOptions)(nil),
+		ExtensionType: (*string)(nil),
+		Field:         50103,
+		Name:          "skep.model.v1.value_title",
+		Tag:           "bytes,50103,opt,name=value_title",
+		Filename:      "skep/model/v1/level.proto",
+	},
 }
 
 // Extension fields to descriptorpb.FieldOptions.
 var (
-	// The feature level that has introduced the field. A swarm below it refuses a service that sets the field. If the field is
-	// in the template, nodes below it get no task. Without the option, a field has the level of the field that contains it.
+	// The feature level that has introduced the field. While the swarm is below that level, clients do not send a request that
+	// sets the field, and managers refuse it. If the field is in a TaskTemplate, nodes below that level get no task. Without the
+	// option, a field has the level of the field that contains it.
+	//
+	// A field with its zero value is not set, so the zero value must mean what older versions do. If a user can ask for the zero
+	// value and get something else from older versions, declare the field as optional.
 	//
 	// optional uint32 level = 50101;
 	E_Level = &file_skep_model_v1_level_proto_extTypes[0]
-	// The field causes no refusal and excludes no node: the managers leave it out below its level, and older agents may ignore it.
+	// The field causes no refusal and excludes no node, because the result is still correct if an older version ignores it.
 	//
 	// optional bool ignorable = 50102;
 	E_Ignorable = &file_skep_model_v1_level_proto_extTypes[1]
+	// The name of the setting in a refusal, as a singular noun: "a canary" gives "a canary needs feature level 5". Without the
+	// option, the refusal has the path of the field.
+	//
+	// optional string title = 50103;
+	E_Title = &file_skep_model_v1_level_proto_extTypes[2]
+)
+
+// Extension fields to descriptorpb.EnumValueOptions.
+var (
+	// As level, for a value that is newer than its enum.
+	//
+	// optional uint32 value_level = 50101;
+	E_ValueLevel = &file_skep_model_v1_level_proto_extTypes[3]
+	// As title.
+	//
+	// optional string value_title = 50103;
+	E_ValueTitle = &file_skep_model_v1_level_proto_extTypes[4]
 )
 
 var File_skep_model_v1_level_proto protoreflect.FileDescriptor
@@ -59,18 +104,27 @@ const file_skep_model_v1_level_proto_rawDesc = "" +
 	"\n" +
 	"\x19skep/model/v1/level.proto\x12\rskep.model.v1\x1a google/protobuf/descriptor.proto:5\n" +
 	"\x05level\x12\x1d.google.protobuf.FieldOptions\x18\xb5\x87\x03 \x01(\rR\x05level:=\n" +
-	"\tignorable\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\bR\tignorableB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
+	"\tignorable\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\bR\tignorable:5\n" +
+	"\x05title\x12\x1d.google.protobuf.FieldOptions\x18\xb7\x87\x03 \x01(\tR\x05title:D\n" +
+	"\vvalue_level\x12!.google.protobuf.EnumValueOptions\x18\xb5\x87\x03 \x01(\rR\n" +
+	"valueLevel:D\n" +
+	"\vvalue_title\x12!.google.protobuf.EnumValueOptions\x18\xb7\x87\x03 \x01(\tR\n" +
+	"valueTitleB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
 
 var file_skep_model_v1_level_proto_goTypes = []any{
-	(*descriptorpb.FieldOptions)(nil), // 0: google.protobuf.FieldOptions
+	(*descriptorpb.FieldOptions)(nil),     // 0: google.protobuf.FieldOptions
+	(*descriptorpb.EnumValueOptions)(nil), // 1: google.protobuf.EnumValueOptions
 }
 var file_skep_model_v1_level_proto_depIdxs = []int32{
 	0, // 0: skep.model.v1.level:extendee -> google.protobuf.FieldOptions
 	0, // 1: skep.model.v1.ignorable:extendee -> google.protobuf.FieldOptions
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	0, // [0:2] is the sub-list for extension extendee
+	0, // 2: skep.model.v1.title:extendee -> google.protobuf.FieldOptions
+	1, // 3: skep.model.v1.value_level:extendee -> google.protobuf.EnumValueOptions
+	1, // 4: skep.model.v1.value_title:extendee -> google.protobuf.EnumValueOptions
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	0, // [0:5] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
 }
 
@@ -86,7 +140,7 @@ func file_skep_model_v1_level_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_level_proto_rawDesc), len(file_skep_model_v1_level_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   0,
-			NumExtensions: 2,
+			NumExtensions: 5,
 			NumServices:   0,
 		},
 		GoTypes:           file_skep_model_v1_level_proto_goTypes,

@@ -1264,7 +1264,7 @@ const (
 	MountType_MOUNT_TYPE_BIND        MountType = 1
 	MountType_MOUNT_TYPE_TMPFS       MountType = 2
 	MountType_MOUNT_TYPE_VOLUME      MountType = 3
-	// The source is the name of a ClusterVolume. From feature level 5.
+	// The source is the name of a ClusterVolume.
 	MountType_MOUNT_TYPE_CLUSTER MountType = 4
 )
 
@@ -1414,7 +1414,7 @@ const (
 	// numbers, where they would ignore the field.
 	UserRole_USER_ROLE_TEAM_VIEWER   UserRole = 6
 	UserRole_USER_ROLE_TEAM_OPERATOR UserRole = 7
-	// May only rotate the secrets in User.secrets. From feature level 5.
+	// May only rotate the secrets in User.secrets.
 	UserRole_USER_ROLE_SUPPLIER UserRole = 8
 )
 
@@ -2690,24 +2690,22 @@ type ClusterSpec struct {
 	ExpiredGrace int64 `protobuf:"varint,21,opt,name=expired_grace,json=expiredGrace,proto3" json:"expired_grace,omitempty"`
 	// Time between the stop signal and the kill for the containers of exclusive services when the lease of
 	// their node ends, in nanoseconds. 0: 5 s.
-	ExclusiveGrace int64 `protobuf:"varint,30,opt,name=exclusive_grace,json=exclusiveGrace,proto3" json:"exclusive_grace,omitempty"`
-	// From feature level 2.
-	Witness WitnessMode `protobuf:"varint,31,opt,name=witness,proto3,enum=skep.model.v1.WitnessMode" json:"witness,omitempty"`
-	// The leader moves running tasks to nodes where they have a better place, one after the other. From
-	// feature level 2.
+	ExclusiveGrace int64       `protobuf:"varint,30,opt,name=exclusive_grace,json=exclusiveGrace,proto3" json:"exclusive_grace,omitempty"`
+	Witness        WitnessMode `protobuf:"varint,31,opt,name=witness,proto3,enum=skep.model.v1.WitnessMode" json:"witness,omitempty"`
+	// The leader moves running tasks to nodes where they have a better place, one after the other.
 	AutoBalance bool `protobuf:"varint,32,opt,name=auto_balance,json=autoBalance,proto3" json:"auto_balance,omitempty"`
 	// The TaskTemplate.defaults of new services. 0: 1; in a request, the swarm keeps its value, and a
-	// new swarm gets the latest. From feature level 3.
+	// new swarm gets the latest.
 	ContainerDefaults uint32 `protobuf:"varint,33,opt,name=container_defaults,json=containerDefaults,proto3" json:"container_defaults,omitempty"`
-	// Absent: the managers save no backups. From feature level 3.
+	// Absent: the managers save no backups.
 	Backup *BackupSchedule `protobuf:"bytes,34,opt,name=backup,proto3" json:"backup,omitempty"`
-	// UpdateNodeRequest.deadline for requests without one, in nanoseconds. From feature level 4.
+	// UpdateNodeRequest.deadline for requests without one, in nanoseconds.
 	DrainDeadline int64 `protobuf:"varint,35,opt,name=drain_deadline,json=drainDeadline,proto3" json:"drain_deadline,omitempty"`
-	// Age of the root CA at which the leader starts a rotation, in nanoseconds. 0: it starts none. From feature level 4.
+	// Age of the root CA at which the leader starts a rotation, in nanoseconds. 0: it starts none.
 	RootRotation int64 `protobuf:"varint,36,opt,name=root_rotation,json=rootRotation,proto3" json:"root_rotation,omitempty"`
-	// The ContainerSpec.userns of new services. Unspecified: USERNS_HOST; in a request, the swarm keeps its value. From feature level 4.
+	// The ContainerSpec.userns of new services. Unspecified: USERNS_HOST; in a request, the swarm keeps its value.
 	DefaultUserns Userns `protobuf:"varint,37,opt,name=default_userns,json=defaultUserns,proto3,enum=skep.model.v1.Userns" json:"default_userns,omitempty"`
-	// Absent: the defaults; in a request, the swarm keeps its values. From feature level 4.
+	// Absent: the defaults; in a request, the swarm keeps its values.
 	ServiceCerts  *ServiceCertSettings `protobuf:"bytes,38,opt,name=service_certs,json=serviceCerts,proto3" json:"service_certs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8976,7 +8974,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xe9\t\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xc1\f\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -8993,19 +8991,19 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x14dead_manager_removal\x18\v \x01(\x03R\x12deadManagerRemoval\x12%\n" +
 	"\x0etoken_rotation\x18\f \x01(\x03R\rtokenRotation\x12,\n" +
 	"\x12no_standing_tokens\x18\r \x01(\bR\x10noStandingTokens\x12\x1a\n" +
-	"\bautolock\x18\x0e \x01(\bR\bautolock\x12:\n" +
-	"\bnetworks\x18\x0f \x01(\v2\x1e.skep.model.v1.NetworkSettingsR\bnetworks\x12F\n" +
+	"\bautolock\x18\x0e \x01(\bR\bautolock\x12Z\n" +
+	"\bnetworks\x18\x0f \x01(\v2\x1e.skep.model.v1.NetworkSettingsB\x1e\xa8\xbb\x18\x02\xba\xbb\x18\x16a setting for networksR\bnetworks\x12F\n" +
 	"\x0fexpired_renewal\x18\x14 \x01(\x0e2\x1d.skep.model.v1.ExpiredRenewalR\x0eexpiredRenewal\x12#\n" +
-	"\rexpired_grace\x18\x15 \x01(\x03R\fexpiredGrace\x12'\n" +
-	"\x0fexclusive_grace\x18\x1e \x01(\x03R\x0eexclusiveGrace\x124\n" +
-	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeR\awitness\x12!\n" +
-	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
-	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
-	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
-	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x12#\n" +
-	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x12<\n" +
-	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsR\rdefaultUserns\x12G\n" +
-	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsR\fserviceCerts\x1a9\n" +
+	"\rexpired_grace\x18\x15 \x01(\x03R\fexpiredGrace\x12K\n" +
+	"\x0fexclusive_grace\x18\x1e \x01(\x03B\"\xa8\xbb\x18\x02\xba\xbb\x18\x1athe exclusive grace periodR\x0eexclusiveGrace\x12G\n" +
+	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessR\awitness\x12>\n" +
+	"\fauto_balance\x18  \x01(\bB\x1b\xa8\xbb\x18\x02\xba\xbb\x18\x13automatic balancingR\vautoBalance\x12U\n" +
+	"\x12container_defaults\x18! \x01(\rB&\xa8\xbb\x18\x03\xba\xbb\x18\x1ea choice of container defaultsR\x11containerDefaults\x12U\n" +
+	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleB\x1e\xa8\xbb\x18\x03\xba\xbb\x18\x16a schedule for backupsR\x06backup\x12D\n" +
+	"\x0edrain_deadline\x18# \x01(\x03B\x1d\xa8\xbb\x18\x04\xba\xbb\x18\x15a deadline for drainsR\rdrainDeadline\x12J\n" +
+	"\rroot_rotation\x18$ \x01(\x03B%\xa8\xbb\x18\x04\xba\xbb\x18\x1da schedule for root rotationsR\frootRotation\x12^\n" +
+	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsB \xa8\xbb\x18\x04\xba\xbb\x18\x18a default user namespaceR\rdefaultUserns\x12{\n" +
+	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsB2\xa8\xbb\x18\x04\xba\xbb\x18*a setting for the certificates of servicesR\fserviceCerts\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -9427,7 +9425,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x127\n" +
 	"\btemplate\x18\x04 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12#\n" +
-	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xb1\x05\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xc0\x05\n" +
 	"\fTaskTemplate\x12:\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x1c.skep.model.v1.ContainerSpecR\tcontainer\x12<\n" +
 	"\freservations\x18\x02 \x01(\v2\x18.skep.model.v1.ResourcesR\freservations\x12-\n" +
@@ -9442,8 +9440,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aconfigs\x18\n" +
 	" \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\aconfigs\x12=\n" +
 	"\n" +
-	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriver\x12@\n" +
-	"\bidentity\x18\x1e \x01(\v2\x1e.skep.model.v1.ServiceIdentityB\x04\xa8\xbb\x18\x04R\bidentityJ\x04\b\f\x10\x1e\"G\n" +
+	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriver\x12O\n" +
+	"\bidentity\x18\x1e \x01(\v2\x1e.skep.model.v1.ServiceIdentityB\x13\xa8\xbb\x18\x04\xba\xbb\x18\van identityR\bidentityJ\x04\b\f\x10\x1e\"G\n" +
 	"\x11NetworkMembership\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xbb\x01\n" +
@@ -9461,7 +9459,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
 	"\x06spread\x18\x03 \x03(\tR\x06spread\x12&\n" +
-	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\x88\t\n" +
+	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\xca\t\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -9489,10 +9487,10 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigB\x04\xa8\xbb\x18\x02R\x03dns\x128\n" +
 	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckB\x04\xa8\xbb\x18\x02R\x06health\x125\n" +
 	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceB\x04\xa8\xbb\x18\x02R\adevices\x124\n" +
-	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x123\n" +
-	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB\x04\xa8\xbb\x18\x04R\x06userns\x12\x1f\n" +
-	"\bcsi_node\x18+ \x01(\tB\x04\xa8\xbb\x18\x05R\acsiNode\x12+\n" +
-	"\x0ecsi_controller\x18, \x01(\tB\x04\xa8\xbb\x18\x05R\rcsiController\x1a9\n" +
+	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x12U\n" +
+	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB&\xa8\xbb\x18\x04\xba\xbb\x18\x1ea choice of the user namespaceR\x06userns\x12/\n" +
+	"\bcsi_node\x18+ \x01(\tB\x14\xa8\xbb\x18\x05\xba\xbb\x18\fa CSI driverR\acsiNode\x12;\n" +
+	"\x0ecsi_controller\x18, \x01(\tB\x14\xa8\xbb\x18\x05\xba\xbb\x18\fa CSI driverR\rcsiController\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -9506,7 +9504,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Ulimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04soft\x18\x02 \x01(\x03R\x04soft\x12\x12\n" +
-	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xa6\a\n" +
+	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xcb\a\n" +
 	"\x05Mount\x12,\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.skep.model.v1.MountTypeR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
@@ -9523,12 +9521,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	" \x01(\tB\x04\xa8\xbb\x18\x02R\rvolumeSubpath\x12Q\n" +
 	"\rvolume_labels\x18\v \x03(\v2&.skep.model.v1.Mount.VolumeLabelsEntryB\x04\xa8\xbb\x18\x02R\fvolumeLabels\x12)\n" +
 	"\rvolume_driver\x18\f \x01(\tB\x04\xa8\xbb\x18\x02R\fvolumeDriver\x12T\n" +
-	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryB\x04\xa8\xbb\x18\x02R\rvolumeOptions\x12I\n" +
-	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionB\x04\xa8\xbb\x18\x02R\rbindRecursion\x12)\n" +
+	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryB\x04\xa8\xbb\x18\x02R\rvolumeOptions\x12[\n" +
+	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionB\x16\xa8\xbb\x18\x02\xba\xbb\x18\x0ebind-recursiveR\rbindRecursion\x12)\n" +
 	"\rcheck_options\x18\x0f \x01(\bB\x04\xa8\xbb\x18\x03R\fcheckOptions\x12*\n" +
 	"\fwait_for_pin\x18\x10 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\n" +
-	"waitForPin\x12L\n" +
-	"\x0fvolume_snapshot\x18\x11 \x01(\v2\x1d.skep.model.v1.VolumeSnapshotB\x04\xa8\xbb\x18\x05R\x0evolumeSnapshot\x1a?\n" +
+	"waitForPin\x12_\n" +
+	"\x0fvolume_snapshot\x18\x11 \x01(\v2\x1d.skep.model.v1.VolumeSnapshotB\x17\xa8\xbb\x18\x05\xba\xbb\x18\x0fvolume-snapshotR\x0evolumeSnapshot\x1a?\n" +
 	"\x11VolumeLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
@@ -9753,13 +9751,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Userns\x12\x16\n" +
 	"\x12USERNS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vUSERNS_HOST\x10\x01\x12\x12\n" +
-	"\x0eUSERNS_PRIVATE\x10\x02*\x81\x01\n" +
+	"\x0eUSERNS_PRIVATE\x10\x02*\xad\x01\n" +
 	"\tMountType\x12\x1a\n" +
 	"\x16MOUNT_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMOUNT_TYPE_BIND\x10\x01\x12\x14\n" +
-	"\x10MOUNT_TYPE_TMPFS\x10\x02\x12\x15\n" +
-	"\x11MOUNT_TYPE_VOLUME\x10\x03\x12\x16\n" +
-	"\x12MOUNT_TYPE_CLUSTER\x10\x04*\xf0\x02\n" +
+	"\x10MOUNT_TYPE_TMPFS\x10\x02\x12'\n" +
+	"\x11MOUNT_TYPE_VOLUME\x10\x03\x1a\x10\xa8\xbb\x18\x02\xba\xbb\x18\ba volume\x120\n" +
+	"\x12MOUNT_TYPE_CLUSTER\x10\x04\x1a\x18\xa8\xbb\x18\x05\xba\xbb\x18\x10a cluster volume*\xf0\x02\n" +
 	"\tTaskState\x12\x1a\n" +
 	"\x16TASK_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12TASK_STATE_PENDING\x10@\x12\x18\n" +
@@ -9774,17 +9772,17 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x11TASK_STATE_FAILED\x10\xc0\x05\x12\x18\n" +
 	"\x13TASK_STATE_REJECTED\x10\x80\x06\x12\x16\n" +
 	"\x11TASK_STATE_REMOVE\x10\xa0\x06\x12\x18\n" +
-	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xe8\x01\n" +
+	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xd3\x02\n" +
 	"\bUserRole\x12\x19\n" +
 	"\x15USER_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10USER_ROLE_VIEWER\x10\x01\x12\x16\n" +
 	"\x12USER_ROLE_OPERATOR\x10\x02\x12\x13\n" +
 	"\x0fUSER_ROLE_ADMIN\x10\x03\x12\x15\n" +
-	"\x11USER_ROLE_ROTATOR\x10\x04\x12\x17\n" +
-	"\x13USER_ROLE_DISCOVERY\x10\x05\x12\x19\n" +
-	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x12\x1b\n" +
-	"\x17USER_ROLE_TEAM_OPERATOR\x10\a\x12\x16\n" +
-	"\x12USER_ROLE_SUPPLIER\x10\b*j\n" +
+	"\x11USER_ROLE_ROTATOR\x10\x04\x123\n" +
+	"\x13USER_ROLE_DISCOVERY\x10\x05\x1a\x1a\xa8\xbb\x18\x02\xba\xbb\x18\x12the role discovery\x123\n" +
+	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x1a\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a team\x125\n" +
+	"\x17USER_ROLE_TEAM_OPERATOR\x10\a\x1a\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a team\x121\n" +
+	"\x12USER_ROLE_SUPPLIER\x10\b\x1a\x19\xa8\xbb\x18\x05\xba\xbb\x18\x11the role supplier*j\n" +
 	"\bTokenEnd\x12\x19\n" +
 	"\x15TOKEN_END_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11TOKEN_END_USED_UP\x10\x01\x12\x15\n" +
