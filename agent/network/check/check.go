@@ -87,6 +87,7 @@ func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[ove
 		for _, l := range have.Listeners {
 			i.faults = append(i.faults, fault{text: l.String(), outside: true})
 		}
+		i.faults = append(i.faults, bypassFaults(have.Firewalls.Findings)...)
 	}
 	if failed != nil {
 		i.faults = append(i.faults, fault{text: "the daemon cannot update the network: " + failed.Error()})

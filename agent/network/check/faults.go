@@ -2,11 +2,9 @@ package check
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -53,7 +51,7 @@ func faultsOf(s *state.State, want plan.Objects, have Observation, now time.Time
 	return slices.Concat(
 		links, settingFaults(have.Settings), tableFaults("router", have.WantRouterTables, have.RouterTables),
 		routeFaults(s, want, have.Objects, broken), ipv6Faults(routeFaults(s, have.WantIPv6, have.IPv6, broken)), addressFaults(s), nodeFaults(s, want, have, now),
-		tableFaults("host", have.WantHostTables, have.HostTables), forwardFaults(have.Refusing), legacyFaults(have.Legacy),
+		tableFaults("host", have.WantHostTables, have.HostTables), refusalFaults(have.Firewalls.Findings),
 		connectionFaults("router", have.RouterConnections), connectionFaults("host", have.HostConnections),
 	)
 }
@@ -259,50 +257,6 @@ func nodeFaults(s *state.State, want plan.Objects, have Observation, now time.Ti
 		if text != "" {
 			faults = append(faults, fault{text: s.NodeName(n) + " " + text, node: n})
 		}
-	}
-	return faults
-}
-
-func forwardFaults(chains []nftables.Chain) (faults []fault) {
-	for _, c := range chains {
-		text := fmt.Sprintf("the host drops forwarded packets: chain %s of table %s %s has the policy drop", c.Name, c.Family, c.Table)
-		if c.Policy != "drop" {
-			text = fmt.Sprintf("the host refuses forwarded packets: the last rule of chain %s of table %s %s", c.Name, c.Family, c.Table)
-		}
-		if c.Table == nftables.FirewalldTable {
-			text += fmt.Sprintf(`; run "%s"`, firewalldCommands())
-		}
-		faults = append(faults, fault{text: text, outside: true})
-	}
-	return faults
-}
-
-// firewalldCommands returns the commands that let containers reach the outside. The ports of the host stay closed to them.
-// firewall-cmd makes one change in each call.
-func firewalldCommands() string {
-	var commands strings.Builder
-	for _, change := range []string{
-		"--new-zone=skep", "--zone=skep --change-interface=" + plan.HostLink, "--new-policy=skep-out",
-		"--policy=skep-out --add-ingress-zone=skep", "--policy=skep-out --add-egress-zone=ANY", "--policy=skep-out --set-target=ACCEPT",
-	} {
-		commands.WriteString("firewall-cmd --permanent " + change + "; ")
-	}
-	return commands.String() + "firewall-cmd --reload"
-}
-
-// legacyFaults returns why legacy iptables may refuse packets of containers, with the commands that change it.
-func legacyFaults(refusals []nftables.LegacyRefusal) (faults []fault) {
-	for _, r := range refusals {
-		f := fault{outside: true, ipv6: r.IPv6}
-		switch {
-		case errors.Is(r.Err, exec.ErrNotFound):
-			f.text = fmt.Sprintf("the host has rules of legacy iptables, which may refuse forwarded packets, but no program %s to read them: install the package iptables", r.Program)
-		case r.Err != nil:
-			f.text = fmt.Sprintf("the rules of legacy iptables cannot be read: %v", r.Err)
-		default:
-			f.text = fmt.Sprintf(`the host refuses forwarded packets: chain FORWARD of legacy iptables; run "%[1]s -I FORWARD -i %[2]s -j ACCEPT" and "%[1]s -I FORWARD -o %[2]s -j ACCEPT"`, r.Program, plan.HostLink)
-		}
-		faults = append(faults, f)
 	}
 	return faults
 }

@@ -97,12 +97,15 @@ func TestEachDifferenceOfTheKernelIsAFault(t *testing.T) {
 		{func(have *Observation) { have.PortTaken = true },
 			"the process that encrypts the packets to other nodes does not run, and UDP port 51820 is in use: " + PortHint},
 		{func(have *Observation) {
-			have.Refusing = []nftables.Chain{{Family: "ip", Table: "filter", Name: "FORWARD", Policy: "drop"}}
+			have.Firewalls.Findings = []nftables.Finding{{Chain: nftables.Chain{Family: "ip", Table: "filter", Name: "FORWARD"}, Problem: nftables.DropsByPolicy}}
 		},
 			"the host drops forwarded packets: chain FORWARD of table ip filter has the policy drop"},
 		{func(have *Observation) {
-			have.Legacy = []nftables.LegacyRefusal{{Program: "iptables-legacy"}, {Program: "ip6tables-legacy", IPv6: true, Err: exec.ErrNotFound}}
-		}, `the host refuses forwarded packets: chain FORWARD of legacy iptables; run "iptables-legacy -I FORWARD -i skep0 -j ACCEPT" and "iptables-legacy -I FORWARD -o skep0 -j ACCEPT"` +
+			have.Firewalls.Findings = []nftables.Finding{
+				{Chain: nftables.Chain{Name: "FORWARD", Legacy: "iptables-legacy"}, Problem: nftables.RefusesByLastRule},
+				{Chain: nftables.Chain{Name: "FORWARD", Legacy: "ip6tables-legacy"}, Problem: nftables.Unreadable, Err: exec.ErrNotFound},
+			}
+		}, "the host refuses forwarded packets: the last rule of chain FORWARD of iptables-legacy" +
 			"\nthe host has rules of legacy iptables, which may refuse forwarded packets, but no program ip6tables-legacy to read them: install the package iptables"},
 	} {
 		have := observed(s, o, now)
@@ -139,8 +142,7 @@ func TestCheckNamesSilentNodesOnce(t *testing.T) {
 	}
 }
 
-// TestChainsThatRefusePacketsAreFound uses the output of nft.
-func TestChainsThatRefusePacketsAreFound(t *testing.T) {
+func TestProblemsOfOtherFirewallsAreNamed(t *testing.T) {
 	k := networktest.NewLAN(t).Outside
 	for _, tt := range []struct{ name, table, want string }{
 		{"firewalld", fmt.Sprintf(networktest.Firewalld, ""), `the host refuses forwarded packets: the last rule of chain filter_FORWARD of table inet firewalld; run "` +
@@ -152,18 +154,31 @@ func TestChainsThatRefusePacketsAreFound(t *testing.T) {
 		{"a last rule", `table ip filter { chain FORWARD { type filter hook forward priority 0; ip saddr 10.0.0.0/8 accept; counter log drop; }; }`,
 			"the host refuses forwarded packets: the last rule of chain FORWARD of table ip filter"},
 		{"a last rule for some packets", `table ip filter { chain FORWARD { type filter hook forward priority 0; ct state invalid drop; }; }`, ""},
+		{"a last rule in a subchain", `table ip filter { chain rest { drop; }; chain FORWARD { type filter hook forward priority 0; jump rest; }; }`,
+			"the host refuses forwarded packets: the last rule of chain rest of table ip filter"},
+		{"a subchain that has specific rules and two uses", `table ip filter { chain both { ip saddr 192.0.2.1 drop; drop; }
+			chain FORWARD { type filter hook forward priority 0; jump both; }; chain INPUT { type filter hook input priority 0; jump both; }; }`,
+			"the host refuses forwarded packets, and Skep cannot make an exception for containers: chain both of table ip filter ends with a rule for all packets, " +
+				"and is called in more than one place; move that rule to the chains that call it"},
+		{"a rule after those for containers", `table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop;
+			iifname "skep0" accept comment "skep"; oifname "skep0" accept comment "skep"; ip saddr 192.0.2.1 drop; }; }`,
+			"rules in chain FORWARD of table ip filter do not apply to containers and published ports, because Skep's own rules precede them; " +
+				"if that lasts longer than 5 seconds, see the daemon's log"},
+		{"a rule after the last rule", `table ip filter { chain FORWARD { type filter hook forward priority 0;
+			iifname "skep0" accept comment "skep"; oifname "skep0" accept comment "skep"; reject; ip saddr 192.0.2.1 drop; }; }`,
+			"a rule in chain FORWARD of table ip filter does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule"},
 		{"another hook", `table ip filter { chain INPUT { type filter hook input priority 0; policy drop; }; }`, ""},
 	} {
-		var refusing []nftables.Chain
+		var report nftables.Report
 		must(t, k.Do(func() (err error) {
 			if err := networktest.Nft(t.Context(), "flush ruleset\n"+tt.table); err != nil {
 				return err
 			}
-			refusing, err = nftables.Exception{Link: plan.HostLink, Comment: "skep"}.RefusingChains(t.Context())
+			report, err = nftables.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(t.Context())
 			return err
 		}))
 		var texts []string
-		for _, f := range forwardFaults(refusing) {
+		for _, f := range slices.Concat(refusalFaults(report.Findings), bypassFaults(report.Findings)) {
 			texts = append(texts, f.text)
 		}
 		if got := strings.Join(texts, "\n"); got != tt.want {

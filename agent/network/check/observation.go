@@ -31,12 +31,8 @@ type Observation struct {
 	// The tables of the router and the host, and how they would be with the rules of the plan.
 	RouterTables, WantRouterTables nftables.Tables
 	HostTables, WantHostTables     nftables.Tables
-	// Refusing contains chains of other programs that refuse the packets of containers, and Legacy the same
-	// for legacy iptables.
-	Refusing []nftables.Chain
-	Legacy   []nftables.LegacyRefusal
-	// HasZone is true if a zone of firewalld decides about these packets.
-	HasZone    bool
+	// Firewalls describes how the firewalls of other programs treat the packets of containers.
+	Firewalls  nftables.Report
 	Encryption localv1.LinkEncryption
 	// Handshakes contains the last handshake with each peer; nil if the tunnel does not run.
 	Handshakes map[wgtypes.Key]time.Time

@@ -40,8 +40,15 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 	if len(i.want.Tunnels) > 0 && len(i.state.IPv6Subnets()) > 0 {
 		parts = append(parts, uncheckedIPv6)
 	}
-	if i.have.HasZone {
+	if i.have.Firewalls.HasZone {
 		parts = append(parts, uncheckedZone)
+	}
+	var chains []string
+	for _, c := range i.have.Firewalls.Filtering {
+		chains = append(chains, c.String())
+	}
+	if len(chains) > 0 {
+		parts = append(parts, "which connections of containers and to published ports the rules of the host refuse: see "+someOf(chains))
 	}
 	return parts
 }
@@ -51,7 +58,7 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 func (i *Inspection) uncheckedOfConnection() (parts []string) {
 	d := i.destination
 	if d.outside && len(d.tasks) == 0 {
-		if i.have.HasZone {
+		if i.have.Firewalls.HasZone {
 			parts = append(parts, uncheckedZone)
 		}
 		return append(parts, uncheckedOutside)

@@ -1,8 +1,8 @@
 // Package nftables brings the planned tables "skep" into the kernel, and lets packets pass the firewalls of other programs.
 //
 // A [Firewall] is the tables of one network namespace. [Firewall.Apply] loads them with the program nft, and
-// [Firewall.Change] changes single elements by netlink. An [Exception] is two rules for a link in the chains of other
-// programs, also in those of legacy iptables. [ReadTables] and [ReadCounters] read what the kernel has.
+// [Firewall.Change] changes single elements by netlink. An [Exception] lets the packets of a link pass the default of
+// other programs' firewalls, in nftables and in legacy iptables. [ReadTables] and [ReadCounters] read what the kernel has.
 //
 // Package plan decides what the tables contain, and package router when they change. Most functions act on the network
 // namespace of the calling thread, see [netns.Do].
@@ -10,6 +10,7 @@
 // Invariants:
 //   - A change is one transaction for the tables of IPv4 and IPv6.
 //   - Change fails if another program has changed any table since the last change.
+//   - An Exception does not skip a specific rule of another program, except in the table of firewalld.
 package nftables
 
 import (

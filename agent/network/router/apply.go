@@ -160,7 +160,7 @@ func (r *Router) hostHasChanged() bool {
 	}
 	changed := false
 	err := netns.Do(r.cfg.HostNamespace, func() error {
-		changed = !r.hostFirewall.IsCurrent() || nftables.LegacyTables() != r.legacyTables
+		changed = !r.hostFirewall.IsCurrent() || nftables.ReadLegacyLayout() != r.legacyLayout
 		for name, want := range r.hostSettings {
 			value, err := netns.Sysctl(name)
 			changed = changed || err != nil || value != want // the link can be gone
@@ -216,7 +216,7 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 			if !r.hostFirewall.IsCurrent() {
 				var err error
 				if checked, err = routerException.AcceptForwarded(ctx); err != nil && ctx.Err() == nil {
-					r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "another firewall of this host may drop the packets of containers", slog.Any("err", err))
+					r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot put the rules for containers in their place in another firewall of this host", slog.Any("err", err))
 				}
 			}
 			r.acceptLegacy(ctx)
@@ -231,13 +231,13 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 // acceptLegacy makes legacy iptables accept packets of containers. It logs each failure once. The caller's
 // thread is in the host's namespace.
 func (r *Router) acceptLegacy(ctx context.Context) {
-	r.legacyTables = nftables.LegacyTables()
 	text := ""
-	if err := routerException.AcceptLegacy(ctx); err != nil {
+	var err error
+	if r.legacyLayout, err = routerException.AcceptLegacy(ctx); err != nil {
 		text = err.Error()
 	}
 	if text != "" && text != r.legacyErr && ctx.Err() == nil {
-		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "legacy iptables may drop the packets of containers", slog.String("err", text))
+		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot put the rules for containers in their place in legacy iptables", slog.String("err", text))
 	}
 	r.legacyErr = text
 }

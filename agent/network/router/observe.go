@@ -127,8 +127,7 @@ func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Unde
 	if o.HostConnections, err = readConnections(); err != nil {
 		return err
 	}
-	o.Legacy, o.HasZone = routerException.LegacyRefusals(ctx), routerException.HasZone(ctx)
-	o.Refusing, err = routerException.RefusingChains(ctx)
+	o.Firewalls, err = routerException.Inspect(ctx)
 	return err
 }
 

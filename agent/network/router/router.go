@@ -118,9 +118,9 @@ type Router struct {
 	// nextKeys contains the keys to which other hosts have not changed yet.
 	nextKeys map[wgtypes.Key]none
 	silences overlay.Silences // of the kernel's WireGuard
-	// legacyTables is the result of nftables.LegacyTables before the last change of legacy iptables, and legacyErr why that
-	// change has failed; empty if it has not.
-	legacyTables, legacyErr string
+	// legacyLayout is the last one that acceptLegacy has checked. legacyErr is why that call has failed, or empty.
+	legacyLayout nftables.LegacyLayout
+	legacyErr    string
 	// listeners contains those of the last logListeners, which was at listenersLogged.
 	listeners       map[check.Listener]none
 	listenersLogged time.Time

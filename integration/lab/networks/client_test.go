@@ -22,13 +22,14 @@ const pause = 10 * time.Millisecond
 type client struct {
 	from           place
 	address, query string
+	stop           func()
 
 	mu      sync.Mutex // guards the fields below
 	answers []string   // since the last call of take
 	faults  []string
 }
 
-// startClient starts a client that asks until the test ends.
+// startClient starts a client that asks until it is stopped or the test ends.
 func (s *swarm) startClient(from place, address, query string) *client {
 	c := &client{from: from, address: address, query: query}
 	ctx, stop := context.WithCancel(s.Ctx)
@@ -39,7 +40,8 @@ func (s *swarm) startClient(from place, address, query string) *client {
 			wait.Sleep(ctx, pause)
 		}
 	})
-	s.Cleanup(func() { stop(); running.Wait() })
+	c.stop = func() { stop(); running.Wait() }
+	s.Cleanup(c.stop)
 	return c
 }
 

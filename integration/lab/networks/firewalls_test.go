@@ -3,7 +3,15 @@
 package networks
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
 	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/guide"
 )
 
 // A firewall is another program that decides about the packets of its host.
@@ -12,6 +20,15 @@ type firewall struct {
 	on, off        string
 	// shows prints the rules, which contain refuses.
 	shows, refuses string
+	// blocks lists ways to refuse the packets from and to the machine $bad, one after the other.
+	blocks []block
+}
+
+// A block is a specific rule of the operator.
+type block struct {
+	on, off string
+	// guide is the section of the manual whose commands replace on. They close only the published port.
+	guide string
 }
 
 // docker creates the rules with which Docker begins.
@@ -22,10 +39,22 @@ iptables -A FORWARD -o docker0 -j DOCKER && iptables -A FORWARD -i docker0 ! -o 
 // firewalls has a different one for each host. m1 has two: the other one is that of an operator who uses legacy iptables.
 var firewalls = []firewall{
 	{host: "m1", packages: "iptables", on: docker + ` && iptables-legacy -A FORWARD -s 192.0.2.0/24 -j ACCEPT && iptables-legacy -A FORWARD -j REJECT`,
-		off: "iptables -P FORWARD ACCEPT && iptables-legacy -F FORWARD", shows: "iptables -S FORWARD && iptables-legacy -S FORWARD", refuses: "-P FORWARD DROP"},
+		off: "iptables -P FORWARD ACCEPT && iptables-legacy -F FORWARD", shows: "iptables -S FORWARD && iptables-legacy -S FORWARD", refuses: "-P FORWARD DROP",
+		blocks: []block{
+			{on: "iptables -I DOCKER-USER -s $bad -j REJECT && iptables -I DOCKER-USER -d $bad -j REJECT", off: "iptables -F DOCKER-USER"},
+			{on: "iptables-legacy -I FORWARD 2 -s $bad -j REJECT && iptables-legacy -I FORWARD 5 -d $bad -j REJECT",
+				off: "iptables-legacy -D FORWARD -s $bad -j REJECT && iptables-legacy -D FORWARD -d $bad -j REJECT"},
+			{guide: "### With iptables", off: "iptables -D FORWARD 1 && ip6tables -D FORWARD 1"},
+			{guide: "### With nftables", off: "nft delete table inet published_ports"},
+		}},
 	// "ufw disable" deletes its rules before its policy, and drops all packets in between.
 	{host: "w1", packages: "ufw", on: "ufw allow 51820/udp && ufw --force enable",
-		off: "iptables -P INPUT ACCEPT && ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)"},
+		off: "iptables -P INPUT ACCEPT && ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)",
+		blocks: []block{
+			{guide: "### With ufw", off: "ufw route delete deny out on skep0 to any port 8080 proto tcp"},
+			{on: "ufw default reject routed && ufw route reject from $bad && ufw route reject to $bad && ufw reload && iptables -S ufw-reject-forward | grep REJECT",
+				off: "ufw route delete reject from $bad && ufw route delete reject to $bad"},
+		}},
 	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp && firewalld >/tmp/firewalld.log 2>&1",
 		off: "kill -KILL $(cat /run/firewalld.pid) && nft delete table inet firewalld", shows: "nft list chain inet firewalld filter_FORWARD", refuses: "reject with icmpx admin-prohibited"},
 }
@@ -52,10 +81,58 @@ func besideFirewalls(s *swarm) {
 	}
 	for _, c := range forwarded {
 		s.Logf("the client of %s lost %d requests", c.address, c.recovers(s))
+		c.stop()
 	}
 	flows(s)
+	for _, f := range firewalls {
+		for _, b := range f.blocks {
+			b.holds(s, f.host)
+		}
+	}
 	for _, f := range firewalls {
 		s.Must(f.host, f.off)
 	}
 	inside.works(s, 10)
+}
+
+// holds checks that the block cuts off the machine outside from the containers of a host, and nothing else.
+func (b block) holds(s *swarm, host string) {
+	s.Helper()
+	container, neighbour := s.container("shop", "web", host).place, hostPlace(s.Hosts["w2"])
+	expect := func(when string, outsideServed bool) {
+		s.Helper()
+		err := cluster.Until(s.Ctx, waitLimit, func(context.Context) error {
+			for _, c := range []struct {
+				from    place
+				address string
+				want    bool
+			}{
+				{neighbour, s.port(host, "8080"), true},
+				{s.outside(), s.port(host, "8080"), outsideServed},
+				{container, s.port("outside", "8080"), outsideServed || b.guide != ""},
+			} {
+				if answer, err := c.from.ask(c.address, ""); (err == nil) != c.want {
+					return errors.Join(fmt.Errorf("%s answers %q; want an answer: %v", c.address, answer, c.want), err)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			s.Errorf("on %s, after %q: %v", host, when, err)
+		}
+	}
+	if b.guide != "" {
+		var err error
+		b.on, err = guide.Code("../../../docs/how-to/firewalls.md", b.guide, "5432=8080", "192.0.2.0/24="+s.Hosts["w2"].Address().String())
+		if err != nil {
+			s.Fatal(err)
+		}
+	}
+	bad := "bad=" + s.Hosts["outside"].Address().String() + "; "
+	for command := range strings.SplitSeq(b.on, " && ") { // each call of ufw takes seconds on a busy machine
+		s.Must(host, bad+command)
+	}
+	expect(b.on, false)
+	s.Must(host, bad+b.off)
+	expect(b.off, true)
 }

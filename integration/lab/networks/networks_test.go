@@ -22,7 +22,7 @@ func TestNetworks(t *testing.T) {
 		{name: "an update loses no connection of a node without a manager", run: updateWithoutManager},
 		{name: "a host that has left a network passes connections on", run: leaveNetwork, long: true},
 		{name: "only the failed part is missing", run: failures},
-		{name: "containers work beside Docker, ufw, firewalld and legacy iptables", run: besideFirewalls},
+		{name: "containers pass the defaults of other firewalls, and not their specific rules", run: besideFirewalls},
 		{name: "new keys of all hosts keep connections open", run: replaceKeys, long: true},
 		{name: "a removed node whose daemon is suspended is cut off within a second, and joins again", run: removePaused},
 		{name: "nothing between hosts was readable", run: func(s *swarm) { s.wire.isEncrypted(s) }},
