@@ -1,21 +1,54 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"flag"
+	"slices"
 	"testing"
 )
 
 // exclusiveSeeds is the number of simulations of exclusive services.
 const exclusiveSeeds = 80
 
-// In this seed, a host still has a lease when a backup is restored that contains a task for it, whose slot has had a
-// successor since.
+// TestARestoreDoesNotRunAnExclusiveSlotTwice restores a backup that has a task for a host, although the slot of the task has had
+// a successor since. The host still has a lease from the lost managers, so only its assignments can keep it from starting the task.
 func TestARestoreDoesNotRunAnExclusiveSlotTwice(t *testing.T) {
 	t.Parallel()
-	if err := NewExclusive(74).Run(); err != nil {
-		t.Error(err)
+	w := NewExclusive(1) // the script injects the faults, and the seed only chooses delays and hosts
+	w.opt = Options{Members: w.opt.Members, SnapshotEvery: w.opt.SnapshotEvery}
+	until := func(what string, done func() bool) {
+		t.Helper()
+		for limit := w.now + 3000; !done() && w.err == nil; w.stepAll() {
+			if w.now > limit {
+				t.Fatalf("waiting until %s: no end:%s", what, w.describe())
+			}
+		}
+		if w.err != nil {
+			t.Fatalf("waiting until %s: %v", what, w.err)
+		}
 	}
+
+	until("all slots run", func() bool { return w.running() == slots })
+	old := w.fences[1].task
+	h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.containers[old] != nil })]
+	var backup bytes.Buffer
+	if err := w.leader().machine.Snapshot().Encode(&backup); err != nil {
+		t.Fatal(err)
+	}
+
+	h.containers[old].exited = true
+	until("the slot has a successor", func() bool { return w.fences[1].task != old && h.assigned[old].Terminal() })
+	successor := w.fences[1].task
+	delete(h.containers, old) // the agent removes the container, and forgets the task
+
+	w.backup = backup.Bytes()
+	w.restore()
+	until("the host has the assignments of the backup", func() bool { return h.history == string(w.history.Bytes()) })
+	if task := h.assigned[old]; task.Task == nil || task.Terminal() || w.now >= h.stop || task.CreatedIndex <= h.ended {
+		t.Fatal("the script has missed its case: the host must have the old task, and a lease that allows it")
+	}
+	until("a new task runs in the slot", func() bool { return w.fences[1].task != successor && w.running() == slots })
 }
 
 func TestAnExclusiveSlotNeverRunsTwice(t *testing.T) {

@@ -24,35 +24,54 @@ type testGroup struct {
 	hungDisks    map[uint64]bool // members with a hung disk
 	disconnected map[uint64]bool // members without a network
 	todo         map[uint64][]*Append
+	hungMachines map[uint64]bool // members that do not apply entries
+	unapplied    map[uint64][]*Apply
 	delay        func(*raftpb.Message) bool // takes messages that are not delivered; may be nil
 }
 
-func newTestGroup(t *testing.T, members ...uint64) *testGroup {
+func newTestGroup(t *testing.T, voters ...uint64) *testGroup {
+	t.Helper()
+	return newTestGroupWithLearners(t, voters, nil)
+}
+
+func newTestGroupWithLearners(t *testing.T, voters, learners []uint64) *testGroup {
 	t.Helper()
 	g := &testGroup{
 		t: t, cores: map[uint64]*Core{}, disks: map[uint64]*raft.MemoryStorage{}, apply: map[uint64]*Applier{},
 		hungDisks: map[uint64]bool{}, disconnected: map[uint64]bool{}, todo: map[uint64][]*Append{},
+		hungMachines: map[uint64]bool{}, unapplied: map[uint64][]*Apply{},
 	}
 	ring, cluster, history := sealed.NewKeyring(), id.New(), id.New()
-	for _, m := range members {
+	for _, m := range slices.Concat(voters, learners) {
 		s := raft.NewMemoryStorage()
-		snap := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{Voters: members, AutoLeave: new(false)}}}
+		conf := &raftpb.ConfState{Voters: voters, Learners: learners, AutoLeave: new(false)}
+		snap := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}
 		if err := errors.Join(s.ApplySnapshot(snap), s.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Vote: new(uint64(0)), Commit: new(uint64(1))})); err != nil {
 			t.Fatal(err)
 		}
-		pending := &PendingProposals{}
-		a := NewApplier(&testMachine{}, ring, cluster, history, pending)
-		a.index, a.term, a.conf = 1, 1, proto.CloneOf(snap.GetMetadata().GetConfState())
-		c, err := NewCore(CoreConfig{
+		g.start(CoreConfig{
 			RaftID: m, Cluster: cluster, History: history, Ring: ring, Storage: s, Applied: 1, ElectionTicks: 12, ContactTicks: 40,
-			Rand: rand.New(rand.NewPCG(m, 1)), Salt: rand.NewChaCha8([32]byte{}), Pending: pending, Log: slog.New(slog.DiscardHandler),
+			Rand: rand.New(rand.NewPCG(m, 1)), Salt: rand.NewChaCha8([32]byte{}), Log: slog.New(slog.DiscardHandler),
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		g.cores[m], g.disks[m], g.apply[m] = c, s, a
 	}
 	return g
+}
+
+// start starts a member from its disk, which must still have the first snapshot.
+func (g *testGroup) start(cfg CoreConfig) {
+	g.t.Helper()
+	_, conf, err := cfg.Storage.InitialState()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	cfg.Pending = &PendingProposals{}
+	a := NewApplier(&testMachine{}, cfg.Ring, cfg.Cluster, cfg.History, cfg.Pending)
+	a.index, a.term, a.conf = 1, 1, proto.CloneOf(conf)
+	c, err := NewCore(cfg)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.cores[cfg.RaftID], g.disks[cfg.RaftID], g.apply[cfg.RaftID] = c, cfg.Storage, a
 }
 
 // settle delivers messages and completes writes until no work is left.
@@ -61,26 +80,36 @@ func (g *testGroup) settle() {
 	for busy := true; busy; {
 		busy = false
 		for _, m := range g.members() {
-			c := g.cores[m]
-			out := c.Flush(1)
-			g.todo[m] = append(g.todo[m], out.Append...)
-			busy = g.deliver(m, out.Send) || busy
-			for _, a := range out.Apply {
-				g.applyAll(m, a)
-				busy = true
+			busy = g.flush(m) || busy
+			for len(g.unapplied[m]) > 0 && !g.hungMachines[m] {
+				g.applyAll(m, g.unapplied[m][0])
+				g.unapplied[m], busy = g.unapplied[m][1:], true
 			}
 			for len(g.todo[m]) > 0 && !g.hungDisks[m] {
-				a := g.todo[m][0]
-				g.todo[m] = g.todo[m][1:]
-				if err := a.Store(g.disks[m]); err != nil {
-					g.t.Fatal(err)
-				}
-				g.deliver(m, a.Replies)
-				c.Appended(a)
+				g.completeAppend(m)
 				busy = true
 			}
 		}
 	}
+}
+
+// flush queues the appends and applies of a member, and delivers its messages. It reports whether there were messages.
+func (g *testGroup) flush(m uint64) bool {
+	out := g.cores[m].Flush(1)
+	g.todo[m], g.unapplied[m] = append(g.todo[m], out.Append...), append(g.unapplied[m], out.Apply...)
+	return g.deliver(m, out.Send)
+}
+
+// completeAppend makes the oldest append of a member durable.
+func (g *testGroup) completeAppend(m uint64) {
+	g.t.Helper()
+	a := g.todo[m][0]
+	g.todo[m] = g.todo[m][1:]
+	if err := a.Store(g.disks[m]); err != nil {
+		g.t.Fatal(err)
+	}
+	g.deliver(m, a.Replies)
+	g.cores[m].Appended(a)
 }
 
 func (g *testGroup) deliver(from uint64, msgs []*raftpb.Message) bool {
