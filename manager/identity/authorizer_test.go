@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -144,10 +145,16 @@ func TestNodeNewerThanRecordNeedsTokenToRenew(t *testing.T) {
 	}
 }
 
+// TestDemotionAndRemovalCloseStreams runs in virtual time, which passes only while everything waits. So a stream that closes
+// late has waited for a timer, such as that of the periodic check.
 func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, demotionAndRemovalCloseStreams)
+}
+
+func demotionAndRemovalCloseStreams(t *testing.T) {
 	tc := newTestCluster(t)
-	m := tc.serve(t, tc.node(t, asManager))
+	m := tc.serveInMemory(t, tc.node(t, asManager))
 	ctx, stop := context.WithCancel(t.Context())
 	watching := make(chan error, 1)
 	go func() { watching <- m.auth.Watch(ctx, m.server.Recheck) }()
@@ -165,6 +172,7 @@ func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 	if _, err := relay.Recv(); err != nil {
 		t.Fatal(err)
 	}
+	synctest.Wait() // the first check of Watch must not be the one that sees the change
 	began := time.Now()
 	tc.editNode(t, manager.Get().Identity.Node, func(n *modelv1.Node) { n.Role = asWorker })
 	if _, err := relay.Recv(); err == nil || errors.Is(err, io.EOF) {
@@ -176,8 +184,8 @@ func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 	if _, err := s.Recv(); !errdefs.IsPermissionDenied(err) || rpc.RefusalOf(err).GetMustRejoin() == nil {
 		t.Errorf("session of a removed node: %v, want MustRejoin", err)
 	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("streams closed after %v, want at most a second each", took)
+	if took := time.Since(began); took > time.Second {
+		t.Errorf("streams closed after %v, want at most a second", took)
 	}
 	if _, err := session(t, tc.dial(t, m, manager)); err != nil {
 		t.Errorf("session of the demoted manager as a worker: %v, want nil", err)

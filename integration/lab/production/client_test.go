@@ -159,6 +159,29 @@ func (c *client) steadySince(t time.Time) error {
 	return nil
 }
 
+// pagesArriveSince returns an error unless a series of pages has arrived that began after a time and after each failed page.
+func (c *client) pagesArriveSince(t time.Time) error {
+	const series = int(requestLimit / requestPause)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	last := errors.New("too few pages")
+	for _, r := range c.requests {
+		if r.kind == pages && r.err != nil && r.from.After(t) {
+			t, last = r.from, r.err
+		}
+	}
+	arrived := 0
+	for _, r := range c.requests {
+		if r.kind == pages && r.from.After(t) {
+			arrived++
+		}
+	}
+	if arrived < series {
+		return last
+	}
+	return nil
+}
+
 // lastFailure returns when the last failed request has ended, or zero.
 func (c *client) lastFailure() (at time.Time) {
 	c.mu.Lock()

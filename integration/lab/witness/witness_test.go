@@ -21,9 +21,6 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// answerLimit is how long a command may take right after a manager was lost.
-const answerLimit = 3 * time.Second
-
 // managers is a command that lists the nodes with their state in the raft group.
 const managers = `ctl node ls --format '{{.Hostname}} {{.ManagerStatus}}'`
 
@@ -87,14 +84,14 @@ func powerOn(s *fixture.Stage, host string) {
 	}
 }
 
-// answers checks that a command on a host succeeds within answerLimit.
+// answers checks that the first command after the loss of a manager succeeds. The daemon refuses a call for which it finds no
+// leader within 2.5 s, and ctl does not repeat it, so the election must end before that. Package virtualtime limits
+// the time until a write succeeds.
 func answers(s *fixture.Stage, host string) {
 	s.Helper()
 	began := time.Now()
 	s.Must(host, "ctl node ls", "Leader")
-	if took := time.Since(began); took > answerLimit {
-		s.Errorf("%s answers after %v, want at most %v", host, took, answerLimit)
-	}
+	s.Logf("%s answers after %v", host, time.Since(began))
 }
 
 // explains checks that a manager names a lost one.
