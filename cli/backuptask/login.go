@@ -58,6 +58,7 @@ func parseLogin(text, repository string) (login, error) {
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		name, value, found := strings.Cut(strings.TrimPrefix(line, export), "=")
+		name, value = strings.TrimSpace(name), parseValue(value)
 		switch {
 		case line == "" || line[0] == '#':
 		case !found || strings.ContainsFunc(value, unicode.IsControl):
@@ -65,7 +66,7 @@ func parseLogin(text, repository string) (login, error) {
 		case !slices.Contains(loginVariables, name):
 			return nil, fmt.Errorf("line %d: want a variable of a store, such as AWS_ACCESS_KEY_ID, AWS_DEFAULT_REGION or RESTIC_REST_PASSWORD", i+1)
 		default:
-			l[name] = sealed.NewSecret([]byte(unquote(value)))
+			l[name] = sealed.NewSecret([]byte(value))
 		}
 	}
 	kind, _, _ := strings.Cut(repository, ":")
@@ -77,11 +78,19 @@ func parseLogin(text, repository string) (login, error) {
 	return l, nil
 }
 
-func unquote(value string) string {
-	if last := len(value) - 1; last > 0 && value[0] == value[last] && strings.ContainsAny(value[:1], `"'`) {
-		return value[1:last]
+var (
+	// quotedValue matches a value in quotes, and the comment after it.
+	quotedValue = regexp.MustCompile(`^\s*(?:"(.*?)"|'(.*?)')(?:\s+#.*)?$`)
+	// comment begins only after white space, as in a shell, so a password can contain #.
+	comment = regexp.MustCompile(`\s#.*`)
+)
+
+// parseValue returns the value in the text after "=", without its quotes, its comment, and the white space around it.
+func parseValue(text string) string {
+	if quoted := quotedValue.FindStringSubmatch(text); quoted != nil {
+		return quoted[1] + quoted[2]
 	}
-	return value
+	return strings.TrimSpace(comment.ReplaceAllString(text, ""))
 }
 
 func (l login) value(name string) string { return string(l[name].Reveal()) }

@@ -49,6 +49,25 @@ func TestALoginHasOnlyVariablesOfStoresAndLeavesNoFallback(t *testing.T) {
 	}
 }
 
+func TestAValueOfALoginHasNeitherItsCommentNorOuterSpace(t *testing.T) {
+	for line, want := range map[string]string{
+		"ST_KEY=s3cret # of the shop":      "s3cret",
+		"ST_KEY=s3cret\t# of the shop":     "s3cret",
+		"ST_KEY= s3cret":                   "s3cret",
+		"export  ST_KEY = s3cret \r":       "s3cret",
+		`ST_KEY= "s3cret" # the "new" one`: "s3cret",
+		"ST_KEY=' s3 #cret '":              " s3 #cret ",
+		"ST_KEY=#s3#cr$et two":             "#s3#cr$et two",
+		`ST_KEY="s3"cret"`:                 `s3"cret`,
+		`ST_KEY="s3cret`:                   `"s3cret`,
+		"ST_KEY= # none yet":               "",
+	} {
+		if l, err := parseLogin(line, "swift:"); err != nil || l.value("ST_KEY") != want {
+			t.Errorf("%q: got %q, %v; want %q", line, l.value("ST_KEY"), err, want)
+		}
+	}
+}
+
 func TestAQuoteHasNoSecret(t *testing.T) {
 	l, err := parseLogin("AWS_ACCESS_KEY_ID=a\r\nexport AWS_SECRET_ACCESS_KEY=\"s3cret\"\r\n", "s3:")
 	if got, want := l.quote("Get \"https://a.test/x?sig=1\":\n\x1b s3cret"), `Get "https://a.test/x": ***`; err != nil || got != want {
