@@ -77,7 +77,9 @@ func (r *snapshotRun) takeAll(ctx context.Context, tmpl *modelv1.TaskTemplate) e
 		case volumespec.SnapshotFreeze:
 			frozen = append(frozen, s)
 		case volumespec.SnapshotCommand:
-			err = r.takeByCommand(ctx, s)
+			if err = r.takeByCommand(ctx, s); err == nil {
+				err = r.reportArchive(s, m.GetTarget())
+			}
 		case volumespec.SnapshotNone:
 			err = r.ids.AddDir(ctx, s.data)
 		default:
@@ -96,6 +98,19 @@ func (r *snapshotRun) takeAll(ctx context.Context, tmpl *modelv1.TaskTemplate) e
 			userns.MaxHighIDs, userns.LowIDs-1, useHostUsers)
 	}
 	return r.claims.Complete(r.spec.Task, r.report)
+}
+
+// reportArchive records whether the output of a command resembles its volume. The task decides what follows from that.
+func (r *snapshotRun) reportArchive(s volumeSnapshot, target string) error {
+	resembles, err := snapshot.Resembles(s.dir, s.data)
+	if err != nil {
+		return fmt.Errorf("compare the archive with the volume: %w", err)
+	}
+	r.report.Archives = append(r.report.Archives, target)
+	if !resembles {
+		r.report.Mismatched = append(r.report.Mismatched, target)
+	}
+	return nil
 }
 
 // begin attaches the volume of the mount with index i, and creates the directory for its copy.

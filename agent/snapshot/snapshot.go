@@ -7,8 +7,8 @@
 //	… // freeze the writers
 //	err = c.Finish(ctx)
 //
-// [Extract] makes a snapshot from an archive. [Claims] record which snapshots are in use. Package agent/containerd finds the
-// writers and mounts the result, and package agent/freezer pauses them.
+// [Extract] makes a snapshot from an archive, and [Resembles] compares it with its volume. [Claims] record which snapshots
+// are in use. Package agent/containerd finds the writers and mounts the result, and package agent/freezer pauses them.
 //
 // Invariants:
 //   - No link is followed, and no device, pipe or socket is opened, whatever a container does to its volume meanwhile.

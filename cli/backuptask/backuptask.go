@@ -71,7 +71,7 @@ type run struct {
 
 // main runs a task and prints its result.
 func (c container) main(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	r := &run{container: c, progress: &progress{out: stderr}}
+	r := &run{container: c, progress: &progress{out: stderr}, result: backupspec.Result{Version: backupspec.ResultVersion}}
 	err := watch(ctx, progressInterval, r.progress.print, func(ctx context.Context) error { return r.do(ctx, args) })
 	results := json.NewEncoder(stdout)
 	results.SetEscapeHTML(false) // operators read it in the log
@@ -118,6 +118,11 @@ func (r *run) do(ctx context.Context, args []string) (err error) {
 		return found.damage
 	}
 	for _, b := range found.backups {
+		if b.ID == r.task.Backup && b.MayHaveCopies {
+			if err := r.findCopies(ctx, &b.Backup); err != nil {
+				return err
+			}
+		}
 		r.result.Backups = append(r.result.Backups, b.Backup)
 	}
 	return nil

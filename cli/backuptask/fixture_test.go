@@ -30,6 +30,10 @@ type fixture struct {
 	container
 	ctx      context.Context
 	keepDays int
+	// name is the path of the repository at the server, or "".
+	name string
+	// archives and mismatched are those of the report of the agent.
+	archives, mismatched []string
 
 	server     *httptest.Server
 	store      string
@@ -135,7 +139,7 @@ func (f *fixture) mountEmpty(name string) {
 func (f *fixture) do(action backupspec.Action, id string, want *failure) (result backupspec.Result) {
 	f.Helper()
 	var out bytes.Buffer
-	err := f.main(f.ctx, backupspec.Task{Action: action, Repository: "rest:" + f.server.URL, KeepDays: f.keepDays, Backup: id}.Args(), &out, f.Output())
+	err := f.main(f.ctx, backupspec.Task{Action: action, Repository: "rest:" + f.server.URL + f.name, KeepDays: f.keepDays, Backup: id}.Args(), &out, f.Output())
 	f.must(json.Unmarshal(out.Bytes(), &result))
 	if (err == nil) != (want == nil) || want != nil && (!strings.Contains(result.Error, want.cause) || result.Hint != want.hint) {
 		f.Fatalf("%s: got %v and %s, want the failure %v", action, err, &out, want)
@@ -149,7 +153,7 @@ func (f *fixture) do(action backupspec.Action, id string, want *failure) (result
 // save makes a backup at a time after noon, and returns its id if it was stored.
 func (f *fixture) save(after time.Duration, want *failure) string {
 	f.Helper()
-	report, _ := json.Marshal(volumespec.SnapshotReport{Time: noon.Add(after), HighIDs: []uint32{100001, 100002}})
+	report, _ := json.Marshal(volumespec.SnapshotReport{Time: noon.Add(after), HighIDs: []uint32{100001, 100002}, Archives: f.archives, Mismatched: f.mismatched})
 	f.report = string(report)
 	if saved := f.do(backupspec.Save, "", want).Backups; len(saved) > 0 {
 		return saved[0].ID

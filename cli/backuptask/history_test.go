@@ -3,6 +3,8 @@ package backuptask
 import (
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/backupspec"
 )
 
 func TestAGapOrAJumpOfTheClockDeletesNoHistory(t *testing.T) {
@@ -25,4 +27,26 @@ func TestAVolumeThatLeavesItsJobKeepsItsLastBackup(t *testing.T) {
 	f.mountEmpty("db")
 	f.save(2*time.Hour, nil)
 	f.wantListed(last, f.save(day, nil), f.save(2*day, nil), f.save(3*day, nil))
+}
+
+func TestAVolumeThatReturnsToItsJobKeepsItsEarlierBackup(t *testing.T) {
+	f := newFixture(t)
+	f.keepDays = 2
+	f.write(f.dataDir+"/uploads/photo", "photo")
+	earlier := f.save(0, nil)
+	f.mountEmpty("db")
+	f.save(day, nil)
+	second, third := f.save(2*day, nil), f.save(3*day, nil)
+	f.write(f.dataDir+"/uploads/other", "other")
+	f.wantListed(earlier, second, third, f.save(4*day, nil))
+}
+
+func TestABackupRecordsTheRetentionOfItsJob(t *testing.T) {
+	f := newFixture(t)
+	f.save(0, nil)
+	f.keepDays = 365
+	f.save(time.Hour, nil)
+	if got := f.do(backupspec.List, "", nil).Backups; got[0].Keep != "all" || got[1].Keep != "365d" {
+		t.Errorf("got %+v, want the retentions all and 365d", got)
+	}
 }

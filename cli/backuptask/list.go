@@ -27,6 +27,12 @@ const (
 	tagSpace = "space"
 	// tagChecked has DAY:PART of the last check that has passed.
 	tagChecked = "checked"
+	// tagKeep has the value of --keep, which a later job takes as its default.
+	tagKeep = "keep"
+	// tagArchives has the number of volumes whose files come from a command.
+	tagArchives = "archives"
+	// tagMismatched has one of the Mismatched volumes.
+	tagMismatched = "mismatched"
 	// tagIncomplete has the id of another snapshot, which lacks files and which the store has not deleted.
 	tagIncomplete = "incomplete"
 )
@@ -47,6 +53,8 @@ type backup struct {
 	number  uint32
 	space   map[string]int64
 	checked check
+	// archives is the value of tagArchives. Without that tag, each volume counts.
+	archives int
 }
 
 // A listing is the content of a repository.
@@ -115,14 +123,23 @@ func (s snapshot) backup(dataDir string) backup {
 			b.Volumes = append(b.Volumes, path.Base(p))
 		}
 	}
+	b.archives = len(b.Volumes)
 	for _, tag := range s.Tags {
 		name, value, _ := strings.Cut(tag, "=")
+		if _, err := backupspec.ParseKeep(value); name == tagKeep && err == nil {
+			b.Keep = value
+		}
+		if name == tagMismatched && slices.Contains(b.Volumes, value) {
+			b.Mismatched = append(b.Mismatched, value)
+		}
 		switch number, err := strconv.ParseUint(value, 10, 32); {
 		case err != nil:
 		case name == tagHighID:
 			b.HighIDs = append(b.HighIDs, uint32(number))
 		case name == tagNumber:
 			b.number = uint32(number)
+		case name == tagArchives:
+			b.archives = int(number)
 		}
 		key, digits, _ := strings.Cut(value, ":")
 		switch number, err := strconv.ParseUint(digits, 10, 56); { // sums must not overflow
@@ -133,12 +150,16 @@ func (s snapshot) backup(dataDir string) backup {
 			b.checked = check{key, int(number)}
 		}
 	}
+	b.MayHaveCopies = b.archives > 1
 	return b
 }
 
 // tags returns what [snapshot.backup] reads.
 func (b backup) tags() []string {
-	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number)}
+	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep, fmt.Sprintf("%s=%d", tagArchives, b.archives)}
+	for _, name := range b.Mismatched {
+		tags = append(tags, tagMismatched+"="+name)
+	}
 	for _, id := range b.HighIDs {
 		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, id))
 	}

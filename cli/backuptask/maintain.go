@@ -5,16 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
+
+	"github.com/skep-project/skep/internal/backupspec"
 )
 
 const (
 	// checkParts is the number of checks that together read all data.
 	checkParts = 30
-	// recentDays is the number of days before the latest one whose backups all stay.
-	recentDays = 2
 	// maxForgotten limits the backups that one run deletes, for the length of the command line. The next run continues.
 	maxForgotten = 1000
 )
@@ -43,30 +42,14 @@ func (r *run) checkDaily(ctx context.Context, previous backup, now time.Time) (c
 	return next, nil
 }
 
-// expired returns the ids of the sorted backups that are too old. It counts the days in UTC that have a backup, so a gap or a jump of
-// the clock is one day. Only the first run of a day finds any, and each run after one that has failed to delete them. The last backup of
-// a volume never expires.
-func expired(backups []backup, keepDays int) (ids []string) {
-	if keepDays == 0 {
-		return nil
+// expired returns the ids of the sorted backups that a run deletes. Only the first run of a day finds any, and each run after one
+// that has failed to delete them.
+func expired(backups []backup, keepDays int) []string {
+	var all []backupspec.Backup
+	for _, b := range backups {
+		all = append(all, b.Backup)
 	}
-	ages := map[string]int{}        // by date
-	nextDate := map[string]string{} // of the following backup, by volume
-	for _, b := range slices.Backward(backups) {
-		date := b.Time.Format(time.DateOnly)
-		if _, counted := ages[date]; !counted {
-			ages[date] = len(ages)
-		}
-		isNeeded := ages[date] <= recentDays
-		for _, volume := range b.Volumes {
-			isLast, isDaily := nextDate[volume] == "", nextDate[volume] != date && ages[date] <= keepDays
-			isNeeded = isNeeded || isLast || isDaily
-			nextDate[volume] = date
-		}
-		if !isNeeded {
-			ids = append(ids, b.ID)
-		}
-	}
+	ids := backupspec.Expired(all, keepDays)
 	return ids[max(0, len(ids)-maxForgotten):]
 }
 
@@ -90,9 +73,9 @@ func (r *run) prune(ctx context.Context, ids []string) error {
 // checkDeletes finds an append-only REST server days before the first backup expires. Such a server also forbids the deletion of a
 // snapshot that does not exist. All other faults are left to restic.
 func (r *run) checkDeletes(ctx context.Context) error {
-	url, isREST := strings.CutPrefix(r.task.Repository, "rest:")
+	url := strings.TrimPrefix(r.task.Repository, "rest:")
 	hasProxy := r.login.has("HTTP_PROXY") || r.login.has("HTTPS_PROXY")
-	if r.task.KeepDays == 0 || !isREST || hasProxy {
+	if !r.task.TestsDeletion() || hasProxy {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, r.storeTimeout)

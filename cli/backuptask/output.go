@@ -22,7 +22,7 @@ const (
 // A call is the input and the output of one process of restic.
 type call struct {
 	input string
-	// onMessage gets the progress and the summary. It may be nil.
+	// onMessage gets the progress, the summary and the listed files. It may be nil.
 	onMessage func(message)
 
 	login login
@@ -51,6 +51,11 @@ type message struct {
 	SnapshotID string `json:"snapshot_id"`
 	Size       int64  `json:"total_bytes_processed"`
 	Uploaded   int64  `json:"data_added_packed"`
+
+	// These describe a file in the output of "ls".
+	Path     string    `json:"path"`
+	NodeType string    `json:"type"`
+	Modified time.Time `json:"mtime"`
 
 	Message, During string
 	Error           struct{ Message string }

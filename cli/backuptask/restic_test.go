@@ -40,7 +40,7 @@ func TestARestoreFillsOnlyTheMountedVolumesWithTheirOwners(t *testing.T) {
 	f.must(os.Chown(db, 999, 998))
 	f.must(os.Chmod(db, 0o710))
 	id := f.save(0, nil)
-	want := []backupspec.Backup{{ID: id, Time: noon, Volumes: []string{"db", "db2"}, Size: 9, HighIDs: []uint32{100001, 100002}}}
+	want := []backupspec.Backup{{ID: id, Time: noon, Volumes: []string{"db", "db2"}, Size: 9, HighIDs: []uint32{100001, 100002}, Keep: "all"}}
 	if got := f.do(backupspec.Init, "", nil).Backups; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -198,7 +198,7 @@ func TestOneBackupADayStaysForTheDaysToKeep(t *testing.T) {
 	for d := range last + 1 {
 		f.write(f.dataDir+"/db/rows", noise(1000))
 		early, late := f.save(time.Duration(d)*day, nil), f.save(time.Duration(d)*day+time.Hour, nil)
-		if d >= last-recentDays {
+		if d >= last-backupspec.RecentDays {
 			want = append(want, early)
 		}
 		if d >= last-f.keepDays {

@@ -25,7 +25,8 @@ const maxDevices = 5000
 var literal = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 
 // save checks the repository, adds a backup, and deletes old ones. The check comes first, so that the backup can record its result. A
-// damaged repository still gets the backup, and loses none.
+// damaged repository still gets the backup, and loses none. The same holds if the archive of a command is not its volume: the
+// other volumes need their backup, and only a failed run tells the owner of a scheduled job.
 func (r *run) save(ctx context.Context, found listing) error {
 	next, err := r.describe(ctx)
 	if err != nil {
@@ -48,6 +49,9 @@ func (r *run) save(ctx context.Context, found listing) error {
 		return err
 	}
 	r.result.Backups = []backupspec.Backup{next.Backup}
+	if fault == nil && len(next.Mismatched) > 0 {
+		fault = errMismatch.with(strings.Join(next.Mismatched, ", "))
+	}
 	if fault == nil {
 		fault = r.prune(ctx, expired(append(found.backups, next), r.task.KeepDays))
 	}
@@ -66,8 +70,12 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		return b, err
 	}
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
+	b.Keep, b.archives = backupspec.FormatKeep(r.task.KeepDays), len(r.result.Snapshot.Archives)
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
+		if slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {
+			b.Mismatched = append(b.Mismatched, name)
+		}
 		err := eachFile(ctx, filepath.Join(r.dataDir, name), func(f file) error {
 			b.Size += f.size
 			b.space[name] += f.space

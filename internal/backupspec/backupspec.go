@@ -63,10 +63,22 @@ type Backup struct {
 	Size int64 `json:"size"`
 	// HighIDs are those of [volumespec.SnapshotReport].
 	HighIDs []uint32 `json:"high_ids,omitempty"`
+	// Keep is the value of --keep of the run that has saved the backup. Version 0.3.0 does not record it.
+	Keep string `json:"keep,omitempty"`
+	// Mismatched has the volumes in whose place the backup has other files, because a command has printed the wrong archive.
+	Mismatched []string `json:"mismatched,omitempty"`
+	// MayHaveCopies is true if one volume can have the files of another. A List with the id of the backup finds that out.
+	MayHaveCopies bool `json:"may_have_copies,omitempty"`
 }
+
+// ResultVersion is the [Result.Version] of the tasks of this program.
+const ResultVersion = 1
 
 // A Result is the only line that a task prints to standard output, as JSON. Its progress goes to standard error, as text.
 type Result struct {
+	// Version is 0 on a node with version 0.3.0. Its tasks neither write nor read Keep, Mismatched and MayHaveCopies, and they
+	// count the same days for all volumes, unlike [Expired].
+	Version int `json:"version,omitempty"`
 	// Error names the cause of a failure, and Hint the next step.
 	Error string `json:"error,omitempty"`
 	Hint  string `json:"hint,omitempty"`

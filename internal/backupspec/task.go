@@ -34,7 +34,7 @@ type Task struct {
 	Repository string
 	// KeepDays is the time for which Save keeps one backup a day. 0 keeps all backups.
 	KeepDays int
-	// Backup is the id of the backup for Restore.
+	// Backup is the id of the backup for Restore. With it, List also compares the volumes of that backup.
 	Backup string
 }
 
@@ -42,12 +42,17 @@ type Task struct {
 func (t Task) Args() []string {
 	args := []string{string(t.Action), "--repository=" + t.Repository}
 	if t.KeepDays != 0 {
-		args = append(args, fmt.Sprintf("--keep=%dd", t.KeepDays))
+		args = append(args, "--keep="+FormatKeep(t.KeepDays))
 	}
 	if t.Backup != "" {
 		args = append(args, "--backup="+t.Backup)
 	}
 	return args
+}
+
+// TestsDeletion reports whether the task finds out that its store is append-only before a backup expires. Only a REST server shows that.
+func (t Task) TestsDeletion() bool {
+	return t.KeepDays != 0 && strings.HasPrefix(t.Repository, "rest:")
 }
 
 var backupID = regexp.MustCompile(`^[0-9a-f]{64}$`)

@@ -1,0 +1,62 @@
+package backupspec
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// RecentDays is the number of days before the latest one whose backups all stay.
+const RecentDays = 2
+
+// FormatKeep returns the value of --keep that [ParseKeep] reads as days.
+func FormatKeep(days int) string {
+	if days == 0 {
+		return "all"
+	}
+	return fmt.Sprintf("%dd", days)
+}
+
+// Expired returns the ids of the backups that are too old for [Task.KeepDays], the newest first. backups has the oldest one first.
+//
+// Only the days in UTC that have a backup count, so a gap or a jump of the clock is one day. For a volume of the latest backup, these
+// are the days with a backup of that volume, so its return to a job does not delete its earlier backups. The last backup of a
+// volume never expires.
+func Expired(backups []Backup, keepDays int) (ids []string) {
+	if keepDays == 0 || len(backups) == 0 {
+		return nil
+	}
+	allDays, daysOf := dayCounter{}, map[string]dayCounter{}
+	for _, volume := range backups[len(backups)-1].Volumes {
+		daysOf[volume] = dayCounter{}
+	}
+	nextDate := map[string]string{} // of the following backup, by volume
+	for _, b := range slices.Backward(backups) {
+		date := b.Time.UTC().Format(time.DateOnly)
+		isNeeded := allDays.age(date) <= RecentDays
+		for _, volume := range b.Volumes {
+			days, isSaved := daysOf[volume]
+			if !isSaved {
+				days = allDays
+			}
+			age := days.age(date)
+			isLast, isDaily := nextDate[volume] == "", nextDate[volume] != date && age <= keepDays
+			isNeeded = isNeeded || isLast || isDaily || age <= RecentDays
+			nextDate[volume] = date
+		}
+		if !isNeeded {
+			ids = append(ids, b.ID)
+		}
+	}
+	return ids
+}
+
+// A dayCounter numbers dates in the order in which it sees them.
+type dayCounter map[string]int
+
+func (c dayCounter) age(date string) int {
+	if _, counted := c[date]; !counted {
+		c[date] = len(c)
+	}
+	return c[date]
+}
