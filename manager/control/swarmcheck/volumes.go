@@ -1,13 +1,18 @@
 package swarmcheck
 
 import (
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // volumeBackups finds nothing below feature level 5, where no command could mend it.
@@ -19,7 +24,7 @@ func volumeBackups(snap *store.Snapshot) (found weaknesses) {
 	for name, writer := range volumes.Writers(snap) {
 		switch b := backups[name]; {
 		case b == nil:
-			create := command("ctl volume backup create --repository REPOSITORY --login SECRET --key-file FILE", writer.Volumes)
+			create := createBackupCommand(snap, writer, backups)
 			found = append(found, weakness(name, "service "+writer.Service+" writes to it, and no job backs it up", create...)...)
 		case b.Age == nil && !b.GetOverdue():
 			found = append(found, backupWeakness(name, b)...)
@@ -28,8 +33,52 @@ func volumeBackups(snap *store.Snapshot) (found weaknesses) {
 	return found
 }
 
-func overdueVolumeBackups(snap *store.Snapshot) (found weaknesses) {
-	backups := volumes.Backups(snap)
+// createBackupCommand returns the command that backs up the volumes of a writer. If one of them has a job, the others join that job.
+func createBackupCommand(snap *store.Snapshot, writer volumes.Writer, backups map[string]*controlv1.VolumeBackup) []string {
+	missing := slices.DeleteFunc(slices.Clone(writer.Volumes), func(name string) bool { return backups[name] != nil })
+	for _, name := range writer.Volumes {
+		if repository := repositoryName(snap, snap.ServiceByName(backups[name].GetJob())); repository != "" {
+			return command("ctl volume backup create --name", append([]string{repository}, missing...))
+		}
+	}
+	return command("ctl volume backup create --repository REPOSITORY --login SECRET --key-file FILE", writer.Volumes)
+}
+
+// repositoryName returns the value of --name with which "ctl volume backup create" changes a job, or "". job can be nil.
+func repositoryName(snap *store.Snapshot, job *modelv1.Service) string {
+	name, hasSuffix := strings.CutSuffix(job.GetSpec().GetName(), backupspec.JobSuffix)
+	x, _ := id.FromBytes(job.GetId())
+	if !hasSuffix || !backupspec.HasImage(snap.Revision(x, job.GetTarget()).GetTemplate()) {
+		return ""
+	}
+	return name
+}
+
+// wronglySavedVolumes finds the volumes in whose place a job saves the files of another one. It also finds those that have a second,
+// sound job, because a restore can choose either.
+func wronglySavedVolumes(snap *store.Snapshot) (found weaknesses) {
+	for job := range snap.Services() {
+		names := volumes.WronglySaved(snap, job, job.GetTarget())
+		if len(names) == 0 || job.GetRemoving() {
+			continue
+		}
+		var repair []string
+		if repository := repositoryName(snap, job); repository != "" {
+			repair = command("ctl volume backup create --snapshot freeze --name", append([]string{repository}, names...))
+		}
+		detail := "job " + job.GetSpec().GetName() + " runs the same command for this volume and another, so the backups can have the files of that other volume"
+		for _, name := range names {
+			found = append(found, weakness(name, detail, repair...)...)
+		}
+	}
+	return found
+}
+
+func overdueVolumeBackups(snap *store.Snapshot) weaknesses {
+	found, backups := wronglySavedVolumes(snap), volumes.Backups(snap)
+	for _, w := range found {
+		delete(backups, w.GetObject())
+	}
 	for name := range volumes.Writers(snap) {
 		switch b := backups[name]; {
 		case !b.GetOverdue():

@@ -32,13 +32,16 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 		run := servicemode.LastCompleted(job)
 		saved := snapshotsOf(whole, job, run.GetRevision())
 		overdue := job.GetSpec().GetSchedule() == nil || servicespec.MissedRuns(job, snap.Now()) >= overdueRuns
+		wrong := slices.Concat(WronglySaved(whole, job, job.GetTarget()), WronglySaved(whole, job, run.GetRevision()))
 		found := all
 		if backupspec.HasImage(whole.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate()) {
 			found = ofImage
 		}
 		for name := range names {
 			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
-			if saved[name] {
+			if slices.Contains(wrong, name) {
+				b.Overdue = true
+			} else if saved[name] {
 				b.Age = new(max(0, snap.Now().UnixNano()-run.GetStartedAt()))
 				b.Overdue = b.GetOverdue() || isPinnedSince(whole.VolumeByName(name), run)
 			}
