@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -42,31 +41,6 @@ func expect(t *testing.T, input, result string, err error, want string) {
 
 func jobWith(name string, t *modelv1.TaskTemplate) *controlv1.ServiceView {
 	return &controlv1.ServiceView{Service: &modelv1.Service{Spec: jobSpec(name)}, Template: t}
-}
-
-func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
-	t.Parallel()
-	m := volumeMount("db", "db")
-	m.VolumeSnapshot = &modelv1.VolumeSnapshot{Method: modelv1.VolumeSnapshot_METHOD_NONE}
-	keepsAll := jobWith("db-backup", (&repository{location: "s3:host/db"}).template(backupspec.Task{Action: backupspec.Save}, nil, []*modelv1.Mount{m}))
-	for line, want := range map[string]string{
-		"":                               "@hourly 1h0m0s 0 METHOD_NONE []",
-		"--keep 7d --schedule @daily":    "@daily 24h0m0s 7 METHOD_NONE []",
-		"--schedule @yearly":             "@yearly 168h0m0s 0 METHOD_NONE []",
-		"--max-pause 9s":                 "@hourly 1h0m0s 0 METHOD_FREEZE []",
-		"--command dump":                 "@hourly 1h0m0s 0 METHOD_COMMAND [/bin/sh -c dump]",
-		"--command dump other":           "one volume",
-		"--snapshot command":             "needs --command",
-		"--snapshot lvm":                 "want freeze, command or none",
-		"--snapshot none --max-pause 1s": "applies only",
-		"--max-pause 31s":                "at most 30s",
-		"--keep 7":                       "want 2d",
-		"--schedule often":               "--schedule",
-	} {
-		p, err := policyOf(keepsAll).withFlags(commandLine(t, create(nil), line+" db"), time.Unix(1e9, 0))
-		got := fmt.Sprint(p.schedule.GetCron(), " ", time.Duration(p.schedule.GetDeadline()), p.keepDays, p.snapshot.GetMethod(), p.snapshot.GetCommand())
-		expect(t, line, got, err, want)
-	}
 }
 
 func TestAKeyIsOneLongLineThatNoErrorQuotes(t *testing.T) {
@@ -163,5 +137,32 @@ func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
 	got := r.template(backupspec.Task{}, nil, []*modelv1.Mount{volumeMount("new", "db")})
 	if len(got.GetContainer().GetMounts()) != 2 || fmt.Sprint(sourcesOf(got)) != "map[db:new]" {
 		t.Errorf("got %v, want the tmpfs and only the new volume", got)
+	}
+}
+
+func TestOtherFilesReplaceAVolumeOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	const mismatch = "not seem to be those of volume uploads"
+	for name, tt := range map[string]struct {
+		volume, as          string
+		version             int
+		accepted, isRefused bool
+		warning             string
+	}{
+		"the wrong volume": {volume: "uploads", version: 1, isRefused: true},
+		"the right volume": {volume: "db", version: 1},
+		"a new name":       {volume: "uploads", as: "drill", version: 1, warning: mismatch},
+		"accepted":         {volume: "uploads", version: 1, accepted: true, warning: mismatch},
+		"an older node":    {volume: "db", warning: "cannot tell"},
+	} {
+		var out strings.Builder
+		r := restore{
+			repository: &repository{api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}, volumes: []string{tt.volume}, as: tt.as,
+			backup: backupspec.Backup{Volumes: []string{"db", "uploads"}, Mismatched: []string{"uploads"}},
+		}
+		err := r.checkContent(tt.version, tt.accepted)
+		if (err != nil) != tt.isRefused || !strings.Contains(out.String(), tt.warning) || (out.Len() == 0) != (tt.warning == "") {
+			t.Errorf("%s: got %q, %v; want the warning %q, refused: %v", name, &out, err, tt.warning, tt.isRefused)
+		}
 	}
 }

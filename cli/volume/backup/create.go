@@ -2,16 +2,16 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
@@ -22,21 +22,16 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A scheduled run fails after so many restarts of its task.
-const (
-	retries    = 2
-	retryDelay = time.Minute
-)
-
 func create(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "create",
 		Usage:     "create or change the job that backs up volumes, and wait for one backup",
 		ArgsUsage: "VOLUME...",
-		Description: "The volumes must be pinned to one node, and are saved at one moment. Keep the key file outside the swarm: " +
+		Description: "The volumes must be pinned to one node. Those with the method freeze are saved at one moment. " +
+			"In an existing job, the command adds the volumes, and changes only what its flags name. Keep the key file outside the swarm: " +
 			`without it, a new swarm cannot read the backups. "ctl service" shows, runs and removes the job.`,
 		Flags: append(append(repositoryFlags(), policyFlags()...),
-			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask before a new job adds to existing backups"},
+			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask before a new job adds to existing backups, or before --keep deletes some"},
 			conn.TimeoutFlag(transferTimeout)),
 		Before: requireVolumes,
 		Action: conn.With(s, runCreate),
@@ -44,7 +39,8 @@ func create(s *iostreams.Streams) *cli.Command {
 }
 
 func runCreate(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-	if _, err := defaultPolicy().withFlags(c, api.Streams().Now()); err != nil { // before any call
+	p, err := parsePolicy(c)
+	if err != nil {
 		return err
 	}
 	r, err := openRepository(ctx, c, api)
@@ -52,41 +48,104 @@ func runCreate(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		return err
 	}
 	defer r.close(ctx)
-	p, err := policyOf(r.scheduledJob()).withFlags(c, api.Streams().Now())
+	if p, err = r.prepare(ctx, c, p); err != nil {
+		return err
+	}
+	job, err := r.planJob(p)
 	if err != nil {
 		return err
 	}
-	if err := r.prepare(ctx, c, p); err != nil {
+	if err := r.store(ctx, p); err != nil {
 		return err
 	}
-	if err := r.schedule(ctx, p, c.Args().Slice()); err != nil {
-		return err
-	}
-	job := r.name + jobSuffix
-	api.Background("ctl service logs " + job)
-	result, err := r.awaitRun(ctx, job, "back up "+strings.Join(c.Args().Slice(), ", "))
+	s := api.Streams()
+	s.Warnings(r.warnings(job.GetTemplate()))
+	api.Background("ctl service logs " + nameOf(job))
+	result, err := r.awaitRun(ctx, nameOf(job), "back up "+strings.Join(volumesOf(job.GetTemplate()), ", "))
 	if err != nil {
 		return err
 	}
 	for _, b := range result.Backups {
-		api.Streams().Info("Saved backup %s: %s, %s uploaded. The snapshot paused the containers for %v, and needed %s on the disk.", shortID(b),
+		s.Info("Saved backup %s: %s, %s uploaded. The snapshot paused the containers for %v, and needed %s on the disk.", shortID(b),
 			formatter.Bytes(b.Size), formatter.Bytes(result.Uploaded), result.Snapshot.Pause.Round(time.Millisecond), formatter.Bytes(result.Snapshot.Space))
 	}
-	return api.Streams().Println("%s", job)
+	return s.Println("%s", nameOf(job))
 }
 
-// prepare creates the repository, from the node of the volumes. A new job asks before it adds to existing backups: in a
-// new swarm, an empty database would become the latest backup.
-func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) error {
-	node, err := commonNode(ctx, r.api, c.Args().Slice())
+// planJob returns the scheduled job as a policy would leave it.
+func (r *repository) planJob(p policy) (*controlv1.ServiceView, error) {
+	job := cmp.Or(proto.CloneOf(r.scheduledJob()), r.newJob())
+	return job, r.change(job, p, r.api.Streams().Now())
+}
+
+// prepare opens or creates the repository, from the node of the volumes, and returns p with the retention that suits the backups
+// there. No job is stored before that, so none runs with a retention that was chosen without an answer of the store.
+func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (policy, error) {
+	job, err := r.planJob(p)
 	if err != nil {
-		return err
+		return p, err
 	}
-	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.Init, KeepDays: p.keepDays}, node)
-	if err != nil || len(backups) == 0 || backupspec.TaskOf(r.scheduledJob().GetTemplate()).Repository == r.location {
-		return err
+	node, err := commonNode(ctx, r.api, volumesOf(job.GetTemplate()))
+	if err != nil {
+		return p, err
 	}
-	r.api.Streams().Info("The repository already has %s, the latest of %s.", formatter.Count(uint64(len(backups)), "backup"), r.timeOf(backups[len(backups)-1]))
+	old, open := backupspec.TaskOf(r.scheduledJob().GetTemplate()), backupspec.Task{Action: backupspec.Init}
+	isDecided := p.keepDays != nil || old.Repository == r.location
+	if isDecided {
+		open.KeepDays = backupspec.TaskOf(job.GetTemplate()).KeepDays
+	}
+	found, err := r.runTask(ctx, r.name+backupspec.JobSuffix+"-init", open, node) // two at once would damage a new repository
+	if err != nil {
+		return p, r.explainForeignLogin(ctx, err)
+	}
+	keep, chosen := chooseRetention(p.keepDays, old, r.location, found.Backups), p
+	if !isDecided {
+		chosen.keepDays, open.KeepDays = &keep.days, keep.days
+		if open.TestsDeletion() {
+			if _, err := r.list(ctx, open, node); err != nil {
+				return p, err
+			}
+		}
+	}
+	if job, err = r.planJob(chosen); err != nil {
+		return p, err
+	}
+	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), found, keep.note)
+}
+
+// confirmRun says what the first run of a job does to the backups that were found, and asks where that can be a mistake. A job asks
+// before it adds to the backups of another: in a new swarm, an empty database would become the latest backup.
+func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, found backupspec.Result, note string) error {
+	if len(found.Backups) == 0 {
+		return nil
+	}
+	s, oldJob := r.api.Streams(), r.scheduledJob().GetTemplate()
+	old, days := backupspec.TaskOf(oldJob), backupspec.TaskOf(job).KeepDays
+	isNewHere := old.Repository != r.location
+	if name := returningVolume(oldJob, job, found.Backups); name != "" && found.Version == 0 && days != 0 {
+		return refuse("upgrade the node of the volume first, or add --keep all", "the node has an older version, which can delete the earlier backups of volume %s", name)
+	}
+	if isNewHere {
+		s.Info("The repository already has %s, the latest of %s.", formatter.Count(uint64(len(found.Backups)), "backup"), r.timeOf(found.Backups[len(found.Backups)-1]))
+	}
+	if note != "" {
+		s.Info("%s", note)
+	}
+	deletion := describeDeletion(job, found.Backups, s.Now())
+	if !isNewHere && keepsAtLeast(days, old.KeepDays) { // the job would delete these backups anyway
+		deletion = ""
+	}
+	if deletion != "" {
+		s.Info("%s", deletion)
+	}
+	if deletion != "" && c.IsSet("keep") && s.Console != nil {
+		if err := confirm(ctx, c, r.api, "Delete these backups?", "give a longer --keep, or confirm with --force"); err != nil {
+			return err
+		}
+	}
+	if !isNewHere {
+		return nil
+	}
 	return confirm(ctx, c, r.api, "Save the present data as the latest backup?", `to get that backup first, use "ctl volume restore" with the same --repository, --login and --key-file; --force confirms`)
 }
 
@@ -128,39 +187,54 @@ func refuse(hint, format string, args ...any) error {
 	return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), hint)
 }
 
-// schedule creates or changes the scheduled job, and starts a run.
-func (r *repository) schedule(ctx context.Context, p policy, volumes []string) error {
-	var mounts []*modelv1.Mount
-	for _, name := range volumes {
-		m := volumeMount(name, name)
-		m.ReadOnly, m.VolumeSnapshot = true, p.snapshot
-		mounts = append(mounts, m)
+// store creates or changes the scheduled job, and starts a run.
+func (r *repository) store(ctx context.Context, p policy) error {
+	s, old := r.api.Streams(), r.scheduledJob()
+	if old == nil {
+		job, err := r.planJob(p)
+		if err != nil {
+			return err
+		}
+		_, warnings, err := r.createJob(ctx, job.GetService().GetSpec(), job.GetTemplate())
+		if err != nil {
+			return err
+		}
+		s.Warnings(warnings)
+		return r.startRun(ctx, nameOf(job), func(*controlv1.ServiceView) error { return nil })
 	}
-	name, t := r.name+jobSuffix, r.template(backupspec.Task{Action: backupspec.Save, KeepDays: p.keepDays}, nil, mounts)
-	if old := r.scheduledJob(); old != nil {
-		return r.reschedule(ctx, old, p.schedule, t)
-	}
-	spec := jobSpec(name)
-	spec.Schedule = p.schedule
-	spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, MaxAttempts: retries, Delay: int64(retryDelay)}
-	_, warnings, err := r.createJob(ctx, spec, t)
-	if err != nil {
+	var changes []string
+	err := r.startRun(ctx, nameOf(old), func(job *controlv1.ServiceView) error {
+		before := settingsOf(job)
+		err := r.change(job, p, s.Now())
+		changes = differences(before, settingsOf(job))
+		return err
+	})
+	if err != nil || len(changes) == 0 {
 		return err
 	}
-	r.api.Streams().Warnings(warnings)
-	return r.startRun(ctx, name, func(*controlv1.ServiceView) {})
+	s.Info("Changed job %s:", nameOf(old))
+	for _, line := range changes {
+		s.Info("  %s", line)
+	}
+	return nil
 }
 
-// reschedule changes a job. It refuses to remove a volume, so that a forgotten argument ends no backups.
-func (r *repository) reschedule(ctx context.Context, old *controlv1.ServiceView, schedule *modelv1.Schedule, t *modelv1.TaskTemplate) error {
-	for _, m := range old.GetTemplate().GetContainer().GetMounts() {
-		if isData(m) && sourcesOf(t)[m.GetSource()] == "" {
-			all := strings.Join(slices.Sorted(maps.Values(sourcesOf(old.GetTemplate()))), " ")
-			return refuse(fmt.Sprintf("name all its volumes: %s; or end the backups of that one first: ctl service update --mount-rm %s %s", all, m.GetTarget(), nameOf(old)),
-				"job %s also saves volume %s", nameOf(old), m.GetSource())
+// warnings returns what the user may not expect of the job that the command stores.
+func (r *repository) warnings(job *modelv1.TaskTemplate) (warnings []string) {
+	old := r.scheduledJob().GetTemplate()
+	if previous := backupspec.TaskOf(old).Repository; previous != "" && previous != r.location {
+		warnings = append(warnings, fmt.Sprintf("the job no longer saves to %s, whose backups stay; for a second copy, create another job with --name", previous))
+	}
+	for _, name := range volumesOf(job) {
+		if others := backupspec.SameCommand(job, name); len(others) > 0 && !backupspec.IsFirstVolume(r.location, name) {
+			warnings = append(warnings, fmt.Sprintf("volume %s has the command of %s; if one container has both, repair the job with: ctl volume backup create --name %s --snapshot freeze %[1]s",
+				name, others[0], r.name))
+		}
+		for _, other := range r.jobs {
+			if mountOf(old, name) == nil && isSaving(other) && mountOf(other.GetTemplate(), name) != nil {
+				warnings = append(warnings, fmt.Sprintf("job %s also saves volume %s, so later commands for that volume need --name", nameOf(other), name))
+			}
 		}
 	}
-	return r.startRun(ctx, nameOf(old), func(v *controlv1.ServiceView) {
-		v.Template, v.Service.Spec.Schedule, v.Service.Spec.Mode = t, schedule, jobSpec("").GetMode()
-	})
+	return warnings
 }

@@ -82,9 +82,10 @@ func (r *restore) startDownload(ctx context.Context) (d download, err error) {
 	if resumable {
 		d = download{idOf(earlier), sourcesOf(earlier.GetTemplate())}
 		r.api.Streams().Info("Continuing with job %s.", nameOf(earlier))
-		err = r.startRun(ctx, d.job, func(v *controlv1.ServiceView) {
+		err = r.startRun(ctx, d.job, func(v *controlv1.ServiceView) error {
 			t := r.downloadTemplate(d)
 			v.Service.Spec, v.Template.Secrets, v.Template.Container.Args = jobSpec(r.jobName()), t.GetSecrets(), t.GetContainer().GetArgs()
+			return nil
 		})
 	} else {
 		d = r.newDownload()

@@ -43,6 +43,33 @@ func sourcesOf(t *modelv1.TaskTemplate) map[string]string {
 
 func isData(m *modelv1.Mount) bool { return path.Dir(m.GetTarget()) == backupspec.DataDir }
 
+// isSaving reports whether a service is the scheduled job of a repository.
+func isSaving(v *controlv1.ServiceView) bool {
+	return backupspec.TaskOf(v.GetTemplate()).Action == backupspec.Save
+}
+
+// secretAt returns the secret that a template has at a path, or nil.
+func secretAt(t *modelv1.TaskTemplate, target string) *modelv1.FileReference {
+	for _, f := range t.GetSecrets() {
+		if f.GetTarget() == target {
+			return f
+		}
+	}
+	return nil
+}
+
+// setSecret puts the secret with a name at a path, with the owner and the mode of its predecessor. "" leaves the path empty.
+func setSecret(t *modelv1.TaskTemplate, target, name string) {
+	switch f := secretAt(t, target); {
+	case name == "":
+		t.Secrets = slices.DeleteFunc(t.GetSecrets(), func(other *modelv1.FileReference) bool { return other == f })
+	case f == nil:
+		t.Secrets = append(t.Secrets, &modelv1.FileReference{Name: name, Target: target})
+	case f.GetName() != name:
+		f.File, f.Name, f.Template = nil, name, false
+	}
+}
+
 // volumeMount returns the mount of the volume source for the files that a backup has under name.
 func volumeMount(source, name string) *modelv1.Mount {
 	return &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: source, Target: path.Join(backupspec.DataDir, name)}
@@ -97,14 +124,16 @@ func (r *repository) getJob(ctx context.Context, ref string) (*controlv1.Service
 }
 
 // startRun changes a job and starts a run, in place of one in progress.
-func (r *repository) startRun(ctx context.Context, ref string, change func(*controlv1.ServiceView)) error {
+func (r *repository) startRun(ctx context.Context, ref string, change func(*controlv1.ServiceView) error) error {
 	for try := 1; ; try++ {
 		v, err := r.getJob(ctx, ref)
 		if err != nil {
 			return err
 		}
 		force := v.GetTemplate().GetForce()
-		change(v)
+		if err := change(v); err != nil {
+			return err
+		}
 		v.Template.Force = force + 1
 		_, err = conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.UpdateService, &controlv1.UpdateServiceRequest{
 			RequestId: conn.RequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: v.GetTemplate(),
@@ -124,17 +153,17 @@ func (r *repository) removeJob(ctx context.Context, ref string) {
 	}
 }
 
-// list returns the backups, oldest first. It runs a job for that, with [backupspec.List] or [backupspec.Init].
-func (r *repository) list(ctx context.Context, task backupspec.Task, node []byte) ([]backupspec.Backup, error) {
-	name := r.name + "-list-" + id.New().Short()
-	if task.Action == backupspec.Init { // two at once would damage a new repository
-		name = r.name + jobSuffix + "-init"
-	}
+// list returns the result of a task that lists the backups of an existing repository.
+func (r *repository) list(ctx context.Context, task backupspec.Task, node []byte) (backupspec.Result, error) {
+	return r.runTask(ctx, r.name+"-list-"+id.New().Short(), task, node)
+}
+
+// runTask runs a task without volumes in a job with the name, and removes that job.
+func (r *repository) runTask(ctx context.Context, name string, task backupspec.Task, node []byte) (backupspec.Result, error) {
 	job, _, err := r.createJob(ctx, jobSpec(name), r.template(task, node, nil))
 	if err != nil {
-		return nil, err
+		return backupspec.Result{}, err
 	}
 	defer r.removeJob(ctx, job)
-	result, err := r.awaitRun(ctx, job, "open the backups of "+r.name)
-	return result.Backups, err
+	return r.awaitRun(ctx, job, "open the backups of "+r.name)
 }

@@ -38,16 +38,23 @@ func ls(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			defer r.close(ctx)
-			backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, nil)
+			found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, nil)
 			if err != nil {
 				return err
 			}
 			var rows []formatter.Row
-			for _, b := range withVolumes(backups, c.Args().Slice()) {
+			var mismatched []string
+			for _, b := range withVolumes(found.Backups, c.Args().Slice()) {
+				if len(mismatchedOf(b, c.Args().Slice())) > 0 {
+					mismatched = append(mismatched, shortID(b))
+				}
 				rows = append(rows, formatter.Row{
 					"ID": shortID(b), "Time": b.Time.UTC().Format(time.RFC3339), "Age": formatter.FormatDuration(s.Now().Sub(b.Time)),
 					"Size": formatter.Bytes(b.Size), "Volumes": strings.Join(b.Volumes, ","),
 				})
+			}
+			if n := len(mismatched); n > 0 {
+				s.Warn(fmt.Sprintf("in %s, the files are not those of the volume; the latest such backup is %s", formatter.Count(uint64(n), "backup"), mismatched[n-1]))
 			}
 			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		}),
@@ -59,6 +66,11 @@ func withVolumes(backups []backupspec.Backup, volumes []string) []backupspec.Bac
 	return slices.DeleteFunc(slices.Clone(backups), func(b backupspec.Backup) bool {
 		return slices.ContainsFunc(volumes, func(name string) bool { return !slices.Contains(b.Volumes, name) })
 	})
+}
+
+// mismatchedOf returns those of the volumes in whose place a backup has other files.
+func mismatchedOf(b backupspec.Backup, volumes []string) []string {
+	return slices.DeleteFunc(slices.Clone(volumes), func(name string) bool { return !slices.Contains(b.Mismatched, name) })
 }
 
 // shortID returns the id as restic prints it.

@@ -20,12 +20,10 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// jobSuffix follows the name of a repository in that of its scheduled job.
-const jobSuffix = "-backup"
 
 var (
 	// validName leaves room for the suffixes of jobs and secrets.
@@ -58,14 +56,14 @@ func repositoryFlags() []cli.Flag {
 	}
 }
 
-// openRepository returns the repository that the flags describe, or else that of the job with the first volume. The caller closes it.
+// openRepository returns the repository that the flags describe, or else that of the job of the volumes. The caller closes it.
 func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repository, error) {
 	r := &repository{api: api, name: cmp.Or(c.String("name"), c.Args().First())}
 	if !c.IsSet("repository") && !c.IsSet("key-file") && !c.IsSet("login") {
 		if err := r.readJobs(ctx); err != nil {
 			return nil, err
 		}
-		return r, r.useJobOf(c.Args().First(), c.String("name"))
+		return r, r.useJobOf(c.Args().Slice(), c.String("name"))
 	}
 	password, err := r.readFlags(c)
 	if err != nil {
@@ -74,7 +72,7 @@ func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repos
 	if err := r.readJobs(ctx); err != nil {
 		return nil, err
 	}
-	return r, r.useSecrets(ctx, password, c.String("login"))
+	return r, r.useSecrets(ctx, c, password)
 }
 
 // readFlags sets the location, and returns the password.
@@ -116,7 +114,9 @@ func (r *repository) readJobs(ctx context.Context) error {
 }
 
 // scheduledJob returns the job that saves to the repository, or nil.
-func (r *repository) scheduledJob() *controlv1.ServiceView { return r.jobNamed(r.name + jobSuffix) }
+func (r *repository) scheduledJob() *controlv1.ServiceView {
+	return r.jobNamed(r.name + backupspec.JobSuffix)
+}
 
 func (r *repository) jobNamed(name string) *controlv1.ServiceView {
 	for _, v := range r.jobs {
@@ -127,13 +127,20 @@ func (r *repository) jobNamed(name string) *controlv1.ServiceView {
 	return nil
 }
 
-// useJobOf takes the location and the secrets from the job with the name, or without one from the only job that saves volume.
-func (r *repository) useJobOf(volume, name string) error {
+// useJobOf takes the location and the secrets from the job with the name. Without a name, that is the only job which saves the first
+// of the volumes that has a job.
+func (r *repository) useJobOf(volumes []string, name string) error {
 	var names []string
-	for _, v := range r.jobs {
-		task, its := backupspec.TaskOf(v.GetTemplate()), strings.TrimSuffix(nameOf(v), jobSuffix)
-		if task.Action == backupspec.Save && (name == its || name == "" && sourcesOf(v.GetTemplate())[volume] == volume) {
-			r.name, r.location, r.access, names = its, task.Repository, v.GetTemplate(), append(names, its)
+	var volume string
+	for _, volume = range volumes {
+		for _, v := range r.jobs {
+			its := strings.TrimSuffix(nameOf(v), backupspec.JobSuffix)
+			if isSaving(v) && (name == its || name == "" && sourcesOf(v.GetTemplate())[volume] == volume) {
+				r.name, r.location, r.access, names = its, backupspec.TaskOf(v.GetTemplate()).Repository, v.GetTemplate(), append(names, its)
+			}
+		}
+		if len(names) > 0 {
+			break
 		}
 	}
 	switch {
@@ -145,23 +152,42 @@ func (r *repository) useJobOf(volume, name string) error {
 	return nil
 }
 
-// useSecrets stores the password. The name of its secret depends on it, so that a wrong key never replaces the right one.
-func (r *repository) useSecrets(ctx context.Context, password sealed.Secret, login string) error {
-	r.ownSecret = fmt.Sprintf("%s%s-key-%.4x", r.name, jobSuffix, sha256.Sum256(password.Reveal()))
-	r.access = templateLike(r.scheduledJob().GetTemplate())
-	others := slices.DeleteFunc(r.access.GetSecrets(), func(f *modelv1.FileReference) bool {
-		return f.GetTarget() == backupspec.PasswordFile || f.GetTarget() == backupspec.LoginFile
-	})
-	r.access.Secrets = append([]*modelv1.FileReference{{Name: r.ownSecret, Target: backupspec.PasswordFile}}, others...)
-	if login != "" {
-		r.access.Secrets = append(r.access.Secrets, &modelv1.FileReference{Name: login, Target: backupspec.LoginFile})
-	}
+// useSecrets stores the password.
+func (r *repository) useSecrets(ctx context.Context, c *cli.Context, password sealed.Secret) error {
+	r.setAccess(c, password)
 	_, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateSecret,
 		&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: &modelv1.FileSpec{Name: r.ownSecret}, Data: password.Reveal()})
 	if errdefs.IsAlreadyExists(err) {
 		return nil
 	}
 	return err
+}
+
+// setAccess names the secrets of the flags. The name for the password depends on it, so that a wrong key never replaces the right one.
+// Without --login, the login of the job stays, but it never goes to another location.
+func (r *repository) setAccess(c *cli.Context, password sealed.Secret) {
+	r.ownSecret = fmt.Sprintf("%s%s-key-%.4x", r.name, backupspec.JobSuffix, sha256.Sum256(password.Reveal()))
+	r.access = templateLike(r.scheduledJob().GetTemplate())
+	setSecret(r.access, backupspec.PasswordFile, r.ownSecret)
+	if c.IsSet("login") || backupspec.TaskOf(r.access).Repository != r.location {
+		setSecret(r.access, backupspec.LoginFile, c.String("login"))
+	}
+}
+
+// explainForeignLogin gives a refusal of a job the hint for the case that the job belongs to a team, and its login does not.
+func (r *repository) explainForeignLogin(ctx context.Context, refusal error) error {
+	login := secretAt(r.access, backupspec.LoginFile).GetName()
+	if login == "" || rpc.HintOf(refusal) == "" { // the managers have accepted the job
+		return refusal
+	}
+	teams, _ := conn.ListTeamsWithoutUse(ctx, r.api) // without them, the refusal keeps its own hint
+	for _, v := range teams {
+		if team := v.GetTeam().GetSpec(); teamspec.Owns(team, r.name+backupspec.JobSuffix) && !teamspec.Owns(team, login) {
+			return iostreams.WithHint(refusal, fmt.Sprintf("give --login a secret of team %s, which its operators can read; "+
+				"or, as an admin, keep the job and its login outside the team with --name NAME", team.GetName()))
+		}
+	}
+	return refusal
 }
 
 // close removes the secret with the password, unless a job uses it.

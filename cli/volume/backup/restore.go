@@ -36,6 +36,7 @@ func RestoreCommand(s *iostreams.Streams) *cli.Command {
 			&cli.StringFlag{Name: "as", Usage: "leave the volume alone, and create the new `VOLUME`"},
 			&cli.StringSliceFlag{Name: "host-is-off", Usage: "confirm that the silent `NODE` of the volume is switched off"},
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask to confirm the choice of the backup"},
+			&cli.BoolFlag{Name: "accept-mismatch", Usage: "replace a volume even if the files in the backup do not seem to be those of that volume"},
 			conn.TimeoutFlag(transferTimeout),
 		}, repositoryFlags()...),
 		Before: checkRestoreFlags,
@@ -87,15 +88,21 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {
 		return err
 	}
-	backups, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
+	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
 	if err != nil {
 		return err
 	}
-	if r.backup, err = choose(backups, r.volumes, c.String("backup")); err != nil {
+	if r.backup, err = choose(found.Backups, r.volumes, c.String("backup")); err != nil {
+		return err
+	}
+	if err := r.compareVolumes(ctx); err != nil {
+		return err
+	}
+	if err := r.checkContent(found.Version, c.Bool("accept-mismatch")); err != nil {
 		return err
 	}
 	s := r.api.Streams()
-	s.Warnings(r.passedOver(backups))
+	s.Warnings(r.passedOver(found.Backups))
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
@@ -110,6 +117,35 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 		return err
 	}
 	return s.Println("%s", strings.Join(slices.Sorted(maps.Keys(check.GetSources())), "\n"))
+}
+
+// compareVolumes finds out whether one volume of the backup has the files of another, if its tags leave that open.
+func (r *restore) compareVolumes(ctx context.Context) error {
+	if !r.backup.MayHaveCopies {
+		return nil
+	}
+	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List, Backup: r.backup.ID}, r.node.GetId())
+	if err == nil {
+		r.backup, err = choose(found.Backups, r.volumes, r.backup.ID)
+	}
+	return err
+}
+
+// checkContent refuses to replace a volume by files that are not its own. version is that of the task which has listed the backup.
+func (r *restore) checkContent(version int, accepted bool) error {
+	if version == 0 {
+		r.api.Streams().Warn("node " + formatter.NodeName(r.node) + " has an older version, which cannot tell whether the backup has the right files; check them after the restore")
+	}
+	mismatched := mismatchedOf(r.backup, r.volumes)
+	if len(mismatched) == 0 {
+		return nil
+	}
+	fault := fmt.Sprintf("the files in backup %s do not seem to be those of volume %s, as if a --command had printed another directory", shortID(r.backup), strings.Join(mismatched, ", "))
+	if r.as != "" || accepted {
+		r.api.Streams().Warn(fault)
+		return nil
+	}
+	return refuse("choose another backup with --backup, or look at the files with --as NAME; if they are right, add --accept-mismatch", "%s", fault)
 }
 
 // passedOver returns a warning for each other backup that the operator could mean: the latest with any of the volumes, and those

@@ -34,6 +34,8 @@ type watchedRun struct {
 	api *conn.Conn
 	// what names the work in messages, such as "restore db".
 	what string
+	// hasNoLog is true if an operator has told the job to discard its output. Only the state of its task is then known.
+	hasNoLog bool
 	// position is that of the last line of the current task, and stdout has its standard output.
 	position *localv1.LogPosition
 	stdout   []byte
@@ -44,6 +46,7 @@ type watchedRun struct {
 // awaitRun returns the result of the last run of a job. It does not wait for the restart of a task that has failed.
 func (r *repository) awaitRun(ctx context.Context, job, what string) (backupspec.Result, error) {
 	w, s := watchedRun{api: r.api, what: what}, r.api.Streams()
+	w.hasNoLog = r.jobNamed(job).GetTemplate().GetLogDriver().GetName() == "none"
 	r.api.Waiting("the job to %s", what)
 	for reported := s.Now(); ; {
 		t, err := r.currentTask(ctx, job)
@@ -134,6 +137,9 @@ func (w *watchedRun) addLines(resp *controlv1.ReadServiceLogsResponse) error {
 // result returns what a task has printed at its end. The report of the end can arrive before the output.
 func (w *watchedRun) result(ctx context.Context, t *modelv1.Task) (result backupspec.Result, err error) {
 	now, status := w.api.Streams().Now, t.GetStatus()
+	if w.hasNoLog && status.GetState() == taskstate.Complete {
+		return result, nil
+	}
 	failure := "the node has not returned the output of task " + formatter.ShortID(t.GetId())
 	if status.GetState() != taskstate.Complete {
 		failure = cmp.Or(status.GetError(), "its task has failed")

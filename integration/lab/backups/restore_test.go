@@ -95,7 +95,7 @@ func TestNoDownloadOutlastsALaterRestoreOfItsVolume(t *testing.T) {
 	s := newSwarm(t, (*lab.Host).CreateDisk)
 	s.createNotes("dev01", "--mount source=wal,target=/wal,volume-opt=pin=true")
 	s.typed("volume-backups", "## Back up a volume", storeAt(s.store.REST), "@hourly db="+distantSchedule()+" db wal")
-	s.refused("ctl volume backup create db", "name all its volumes: db wal")
+	s.do("ctl volume backup create db; ctl volume backup ls --format '{{.Volumes}}' db", "db,wal\ndb,wal")
 	s.do("ctl service scale -q db=0")
 	s.check(s.Hosts["dev01"].FillDisk(300 << 20))
 	s.do(`$(ctl volume restore --force db 2>&1 | grep -o "ctl explain [a-z0-9_-]*")`, "has replaced nothing")
@@ -130,12 +130,18 @@ ctl exec shop_db.1 sh -c 'echo first >/data/note; chown 100001:70 /data/note /da
 	s.do("ctl --context shop volume backup create --login shop_s3" + flags + " shop_db; ctl --context shop volume restore --as shop_drill shop_db")
 	s.Must("dev02", "cd /var/lib/skep/volumes/shop_drill/_data; stat -c '%u:%g %a' . note; cat note", "100001:70 750\n100001:70 600\nfirst")
 
+	s.do("ctl secret create s3 s3.env")
+	s.refused("ctl volume backup create --login s3"+flags+" shop_db", "outside the team with --name")
+
 	s.refused("ctl --context blog volume backup create --name blog_db --login blog_s3"+flags+" shop_db", "not found")
 	s.refused("ctl --context blog volume restore --to dev02 --as blog_db shop_db", "no backup job")
 	s.refused("ctl --context shop volume restore --as blog_db shop_db", "blog_db")
 	s.refused("ctl --context shop volume restore --to dev01 --as shop_two shop_db", "dev01")
 	manager := "rest:http://" + s.Hosts["dev01"].Address().String() + ":2377"
 	s.refused("ctl --context shop volume backup ls --key-file backup.key --repository "+manager+" shop_db", "refused")
+
+	s.do("ctl volume backup create --name ops --login s3" + flags + " shop_db")
+	s.refused("ctl --context shop service inspect ops-backup", "not found")
 }
 
 func TestTwoCommandsAtOnceDoTheWorkOnce(t *testing.T) {

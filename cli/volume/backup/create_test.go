@@ -1,0 +1,217 @@
+package backup
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/sealed"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+const location = "s3:host/db"
+
+var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+
+// storedJob returns the job db-backup with settings of an operator, and with mounts in the text format.
+func storedJob(t *testing.T, mounts string) *controlv1.ServiceView {
+	t.Helper()
+	job := &controlv1.ServiceView{}
+	err := prototext.Unmarshal([]byte(`
+		service {spec {name: "db-backup" replicated_job {completions: 1} schedule {cron: "@hourly" deadline: 3600000000000 timezone: "UTC"}}}
+		template {
+			placement {constraints: "node.labels.backup==yes"} log_driver {name: "journald"}
+			secrets {name: "db-backup-key-2d711642" target: "/run/secrets/password" uid: 7} secrets {name: "s3" target: "/run/secrets/login" uid: 7}
+			container {image: "`+backupspec.Image+`" args: ["save", "--repository=`+location+`", "--keep=90d"] mounts {target: "/tmp"} `+mounts+`}
+		}`), job)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return job
+}
+
+func mount(volume, snapshot string) string {
+	return fmt.Sprintf(`mounts {source: %q target: "/data/%[1]s" volume_snapshot {%s}} `, volume, snapshot)
+}
+
+var (
+	byCommand = mount("db", `method: METHOD_COMMAND command: "dump"`)
+	byFreeze  = mount("db", `method: METHOD_FREEZE max_pause: 20000000000`)
+	byNone    = mount("db", `method: METHOD_NONE`)
+)
+
+// changed returns a job after a command line.
+func changed(t *testing.T, job *controlv1.ServiceView, line string) (*controlv1.ServiceView, error) {
+	t.Helper()
+	c := commandLine(t, create(nil), line)
+	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{job}, api: conn.New(iostreams.Streams{}.WithDefaults(), nil)}
+	if c.IsSet("repository") {
+		r.location = c.String("repository") + "/db"
+		r.setAccess(c, sealed.NewSecret([]byte("x")))
+	}
+	p, err := parsePolicy(c)
+	if err != nil {
+		return nil, err
+	}
+	return r.planJob(p)
+}
+
+func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ mounts, line, want string }{
+		{byCommand, "db", ""},
+		{byCommand, "db uploads", "max-pause: 5s (was not set); snapshot of uploads: freeze (was not set)"},
+		{byNone, "uploads", "max-pause: 5s (was not set); snapshot of uploads: freeze (was not set)"},
+		{byFreeze, "uploads", "snapshot of uploads: freeze (was not set)"},
+		{byFreeze, "--snapshot none uploads", "snapshot of uploads: none (was not set)"},
+		{byFreeze, "--command dump sql", "snapshot of sql: command /bin/sh -c dump (was not set)"},
+		{byFreeze, "--snapshot freeze db", ""},
+		{byFreeze, "--max-pause 30s uploads", "max-pause: 30s (was 20s); snapshot of uploads: freeze (was not set)"},
+		{byCommand + mount("uploads", `method: METHOD_COMMAND command: "dump"`), "--snapshot freeze uploads", "max-pause: 5s (was not set); snapshot of uploads: freeze (was command dump)"},
+		{byCommand + mount("uploads", `method: METHOD_FREEZE`), "--max-pause 9s db uploads", "max-pause: 9s (was 5s)"},
+		{byNone, "--keep 7d --schedule @daily db", "schedule: @daily (was @hourly); deadline of a run: 24h0m0s (was 1h0m0s); keep: 7d (was 90d)"},
+		{byNone, "--schedule @yearly db", "schedule: @yearly (was @hourly); deadline of a run: 168h0m0s (was 1h0m0s)"},
+		{byNone, "--repository s3:host db", ""},
+		{byNone, "--repository s3:host --login new db", "login: new (was s3)"},
+		{byNone, "--repository s3:other db", "repository: s3:other/db (was s3:host/db); login: not set (was s3)"},
+
+		{byCommand, "--max-pause 10s db", "no volume of the job has that method"},
+		{byNone, "--command dump db other", "one volume"},
+		{byNone, "--snapshot command db", "needs --command"},
+		{byNone, "--snapshot lvm db", "want freeze, command or none"},
+		{byNone, "--snapshot none --max-pause 1s db", "applies only"},
+		{byNone, "--max-pause 31s db", "at most 30s"},
+		{byNone, "--keep 7 db", "want 2d"},
+		{byNone, "--schedule often db", "--schedule"},
+		{byNone, "--schedule= db", "--schedule"},
+		{byNone, "a b c d e f g h i j k l m n o p", "at most 16"},
+	} {
+		before := storedJob(t, tt.mounts)
+		after, err := changed(t, before, tt.line)
+		if err != nil && tt.want == "" {
+			t.Errorf("%s: %v", tt.line, err)
+		}
+		expect(t, tt.line, strings.Join(differences(settingsOf(before), settingsOf(after)), "; "), err, tt.want)
+		if tt.want == "" && !proto.Equal(before, after) {
+			t.Errorf("%s: got %v, want the same job as before: %v", tt.line, after, before)
+		}
+	}
+}
+
+func TestANewScheduleKeepsTheDeadlineOfAnOperator(t *testing.T) {
+	t.Parallel()
+	job := storedJob(t, byNone)
+	job.Service.Spec.Schedule.Deadline = int64(3 * time.Hour)
+	after, err := changed(t, job, "--schedule @daily db")
+	if job.Service.Spec.Schedule.Cron = "@daily"; err != nil || !proto.Equal(job, after) {
+		t.Errorf("got %v, %v; want %v", after, err, job)
+	}
+}
+
+func TestAJobWithoutReplicasGetsOne(t *testing.T) {
+	t.Parallel()
+	job := storedJob(t, byNone)
+	job.GetService().GetSpec().GetReplicatedJob().Completions = 0
+	after, err := changed(t, job, "db")
+	expect(t, "db", fmt.Sprint(differences(settingsOf(job), settingsOf(after))), err, "[replicas: 1 (was 0)]")
+}
+
+func TestAnyVolumeOfTheCommandFindsItsJob(t *testing.T) {
+	t.Parallel()
+	r := repository{name: "assets", jobs: []*controlv1.ServiceView{storedJob(t, byNone)}}
+	if err := r.useJobOf([]string{"assets", "db"}, ""); err != nil || r.scheduledJob() == nil {
+		t.Errorf("got the repository %s, %v; want db", r.name, err)
+	}
+}
+
+// dailyBackups returns one backup of db for each of the last days before noon. Each records keep.
+func dailyBackups(days int, keep string) (backups []backupspec.Backup) {
+	for age := days; age > 0; age-- {
+		backups = append(backups, backupspec.Backup{ID: fmt.Sprint(age), Time: noon.AddDate(0, 0, -age), Volumes: []string{"db"}, Keep: keep})
+	}
+	return backups
+}
+
+func TestNoDefaultShortensTheRetentionOfARepository(t *testing.T) {
+	t.Parallel()
+	moved := func(days int) backupspec.Task { return backupspec.Task{Repository: "s3:other/db", KeepDays: days} }
+	for name, tt := range map[string]struct {
+		flag    *int
+		old     backupspec.Task
+		backups []backupspec.Backup
+		want    string
+		hasNote bool
+	}{
+		"an empty repository":       {want: "30d"},
+		"a record":                  {backups: dailyBackups(2, "365d"), want: "365d", hasNote: true},
+		"a record of all":           {backups: dailyBackups(2, "all"), want: "all", hasNote: true},
+		"no record":                 {backups: dailyBackups(2, ""), want: "all", hasNote: true},
+		"only an outdated record":   {backups: append(dailyBackups(2, "7d"), backupspec.Backup{}), want: "all", hasNote: true},
+		"the flag":                  {flag: new(7), backups: dailyBackups(2, "365d"), want: "7d"},
+		"an existing job":           {old: backupspec.Task{Repository: location, KeepDays: 7}, backups: dailyBackups(2, ""), want: "7d"},
+		"moved to an empty one":     {old: moved(7), want: "7d"},
+		"moved to a longer record":  {old: moved(7), backups: dailyBackups(2, "365d"), want: "365d", hasNote: true},
+		"moved to a shorter record": {old: moved(90), backups: dailyBackups(2, "7d"), want: "90d"},
+		"moved with all":            {old: moved(0), backups: dailyBackups(2, "7d"), want: "all"},
+		"moved to no record":        {old: moved(7), backups: dailyBackups(2, ""), want: "all", hasNote: true},
+	} {
+		if got := chooseRetention(tt.flag, tt.old, location, tt.backups); backupspec.FormatKeep(got.days) != tt.want || (got.note != "") != tt.hasNote {
+			t.Errorf("%s: got %+v, want %s, with a note: %v", name, got, tt.want, tt.hasNote)
+		}
+	}
+}
+
+type terminal struct{ iostreams.Console }
+
+func TestAShorterKeepCountsItsDeletionsAndAsksOnlyOnATerminal(t *testing.T) {
+	t.Parallel()
+	const counts = "ctl: With --keep 30d, this run deletes 70 of 100 backups, the oldest of 2025-11-21.\n"
+	const asks = counts + "ctl: Delete these backups? [y/N]\n"
+	for _, tt := range []struct {
+		line      string
+		console   iostreams.Console
+		answer    string
+		want      string
+		isRefused bool
+	}{
+		{line: "--keep 30d db", want: counts},
+		{line: "--keep 30d db", console: terminal{}, answer: "n\n", want: asks, isRefused: true},
+		{line: "--keep 30d db", console: terminal{}, answer: "y\n", want: asks},
+		{line: "--keep 30d --force db", console: terminal{}, want: counts},
+		{line: "--keep 90d db", console: terminal{}},
+		{line: "--keep all db", console: terminal{}},
+		{line: "db", console: terminal{}},
+	} {
+		var out strings.Builder
+		s := iostreams.Streams{In: strings.NewReader(tt.answer), Err: &out, Console: tt.console, Now: func() time.Time { return noon }}
+		r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(s.WithDefaults(), nil)}
+		job, _ := changed(t, r.scheduledJob(), tt.line)
+		found := backupspec.Result{Version: backupspec.ResultVersion, Backups: dailyBackups(100, "90d")}
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), found, "")
+		if out.String() != tt.want || (err != nil) != tt.isRefused {
+			t.Errorf("%s with the answer %q: got %q, %v; want %q, refused: %v", tt.line, tt.answer, &out, err, tt.want, tt.isRefused)
+		}
+	}
+}
+
+func TestAVolumeReturnsToItsJobOnlyOnANodeThatKeepsItsBackups(t *testing.T) {
+	t.Parallel()
+	backups := append([]backupspec.Backup{{ID: "a", Time: noon.AddDate(-1, 0, 0), Volumes: []string{"db", "uploads"}}}, dailyBackups(90, "")...)
+	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(iostreams.Streams{}.WithDefaults(), nil)}
+	for _, tt := range []struct {
+		line    string
+		version int
+		want    string
+	}{{"uploads", 0, "older version"}, {"--keep all uploads", 0, "ok"}, {"photos", 0, "ok"}, {"uploads", backupspec.ResultVersion, "ok"}} {
+		job, _ := changed(t, r.scheduledJob(), tt.line)
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Result{Version: tt.version, Backups: backups}, "")
+		expect(t, tt.line, "ok", err, tt.want)
+	}
+}
