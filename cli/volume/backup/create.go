@@ -89,7 +89,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	if err != nil {
 		return p, err
 	}
-	old, open := backupspec.TaskOf(r.scheduledJob().GetTemplate()), backupspec.Task{Action: backupspec.Init}
+	old, open := backupspec.TaskOf(r.scheduledJob().GetTemplate()), backupspec.Task{Action: backupspec.Init, Repository: r.location}
 	isDecided := p.keepDays != nil || old.Repository == r.location
 	if isDecided {
 		open.KeepDays = backupspec.TaskOf(job.GetTemplate()).KeepDays
@@ -101,7 +101,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	keep, chosen := chooseRetention(p.keepDays, old, r.location, found.Backups), p
 	if !isDecided {
 		chosen.keepDays, open.KeepDays = &keep.days, keep.days
-		if open.TestsDeletion() {
+		if open.TestsDeletion() { // the first task could not know that the job deletes backups
 			if _, err := r.list(ctx, open, node); err != nil {
 				return p, err
 			}

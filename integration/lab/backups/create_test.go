@@ -116,6 +116,7 @@ restic() { ` + program + " --no-cache -r " + s.store.REST + `/db "$@"; }; ` + sc
 
 	removeJob()
 	s.refused("ctl volume backup create --name other"+s.repositoryFlags(s.store.AppendOnly)+"db", "append-only")
+	s.refused("ctl service inspect other-backup", "not found")
 	s.check(s.store.Kill())
 	s.refused(create+" --force db", "store")
 	s.refused("ctl service inspect db-backup", "not found")
