@@ -156,7 +156,7 @@ func TestProblemsOfOtherFirewallsAreNamed(t *testing.T) {
 		{"a last rule for some packets", `table ip filter { chain FORWARD { type filter hook forward priority 0; ct state invalid drop; }; }`, ""},
 		{"a last rule in a subchain", `table ip filter { chain rest { drop; }; chain FORWARD { type filter hook forward priority 0; jump rest; }; }`,
 			"the host refuses forwarded packets: the last rule of chain rest of table ip filter"},
-		{"a subchain that has specific rules and two uses", `table ip filter { chain both { ip saddr 192.0.2.1 drop; drop; }
+		{"a subchain that has specific rules and two uses", `table ip filter { chain both { ip saddr 192.0.2.1 drop; iif lo accept; drop; }
 			chain FORWARD { type filter hook forward priority 0; jump both; }; chain INPUT { type filter hook input priority 0; jump both; }; }`,
 			"the host refuses forwarded packets, and Skep cannot make an exception for containers: chain both of table ip filter ends with a rule for all packets, " +
 				"and is called in more than one place; move that rule to the chains that call it"},

@@ -57,6 +57,22 @@ func bypassFaults(findings []nftables.Finding) (faults []fault) {
 	return faults
 }
 
+// uncheckedRules returns what the check cannot know about the firewalls: whether they block what the operator wants to block.
+func uncheckedRules(report nftables.Report) (parts []string) {
+	add := func(format string, chains []nftables.Chain) {
+		var names []string
+		for _, c := range chains {
+			names = append(names, c.String())
+		}
+		if len(names) > 0 {
+			parts = append(parts, fmt.Sprintf(format, someOf(names)))
+		}
+	}
+	add("who may connect to published ports: they pass the default of %s, so only a rule that refuses a client limits them", report.Passed)
+	add("which connections of containers and to published ports the rules of the host refuse: see %s", report.Filtering)
+	return parts
+}
+
 // firewalldCommands returns the commands that let containers reach the outside. The ports of the host stay closed to them.
 // firewall-cmd makes one change in each call.
 func firewalldCommands() string {

@@ -43,14 +43,7 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 	if i.have.Firewalls.HasZone {
 		parts = append(parts, uncheckedZone)
 	}
-	var chains []string
-	for _, c := range i.have.Firewalls.Filtering {
-		chains = append(chains, c.String())
-	}
-	if len(chains) > 0 {
-		parts = append(parts, "which connections of containers and to published ports the rules of the host refuse: see "+someOf(chains))
-	}
-	return parts
+	return append(parts, uncheckedRules(i.have.Firewalls)...)
 }
 
 // uncheckedOfConnection returns what the check of a connection without a fault has not examined. The comparison with the

@@ -83,6 +83,8 @@ type Report struct {
 	Findings []Finding
 	// Filtering contains the chains whose specific rules apply to these packets, and may refuse some of them.
 	Filtering []Chain
+	// Passed contains the chains that refuse other forwarded packets by default, and accept these.
+	Passed []Chain
 	// HasZone is true if a zone of firewalld decides about these packets.
 	HasZone bool
 }
@@ -102,6 +104,7 @@ func (e Exception) Inspect(ctx context.Context) (Report, error) {
 		plan := t.plan()
 		report.Findings = append(report.Findings, plan.findings...)
 		report.Filtering = append(report.Filtering, plan.filtering...)
+		report.Passed = append(report.Passed, plan.passed...)
 	}
 	return report, err
 }

@@ -58,6 +58,7 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 		case "counter", "log":
 		case "limit":
 			rule.limited = true
+			rule.addConditionIf(numberOf(data[unix.NFTA_LIMIT_FLAGS])&unix.NFT_LIMIT_F_INV != 0) // "limit rate over"
 		case "meta":
 			if data[unix.NFTA_META_DREG] != nil { // otherwise it sets the value
 				loaded = metaFields[numberOf(data[unix.NFTA_META_KEY])]
@@ -78,7 +79,8 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 		case "immediate":
 			decodeImmediate(&rule, data)
 		case "lookup":
-			rule.addConditionIf(true)
+			rule.hasProtocol = rule.hasProtocol || previous == protocolField
+			rule.addConditionIf(previous != protocolField)
 			if register := data[unix.NFTA_LOOKUP_DREG]; register != nil && numberOf(register) == unix.NFT_REG_VERDICT {
 				rule.verdict = verdictUnknown
 			}

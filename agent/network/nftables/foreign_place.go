@@ -73,7 +73,14 @@ func (p *path) call(s step) step {
 	if !s.enters {
 		return step{place: s.place} // packets leave such a chain in several places
 	}
-	return p.follow(target, s.editable && target.references == 1)
+	before, isShared := len(p.steps)-1, target.references > 1
+	end := p.follow(target, s.editable && !isShared)
+	if isShared && end.rule.refuses() && !p.table.mayAccept(target.rules...) {
+		// Such a chain is a way to refuse, and its conditions only choose the answer or the log. So the call is the catch-all rule.
+		p.steps, p.unreachable = p.steps[:before], nil
+		return step{place: s.place, rule: end.rule, editable: s.editable}
+	}
+	return end
 }
 
 func isSpecificRefusal(r foreignRule) bool { return r.scope == somePackets && r.refuses() }
@@ -127,6 +134,7 @@ type tablePlan struct {
 	edit
 	findings  []Finding
 	filtering []Chain
+	passed    []Chain
 }
 
 func (p *tablePlan) find(c *foreignChain, problem Problem) {
@@ -185,6 +193,8 @@ func (t *foreignTable) planHook(base *foreignChain, plan *tablePlan) (keep *fore
 		return nil
 	case !accepted:
 		plan.find(refusing, problem)
+	default:
+		plan.passed = append(plan.passed, refusing.Chain)
 	}
 	if p.unreachable != nil {
 		plan.find(p.unreachable, RuleAfterCatchAll)

@@ -27,7 +27,7 @@ type scope int
 const (
 	// allPackets is a rule without conditions. Besides its verdict, it at most counts and logs.
 	allPackets scope = iota
-	// oneProtocol is a rule whose only condition is the protocol, such as TCP.
+	// oneProtocol is a rule whose only condition is the protocol, such as TCP, or a set of protocols.
 	oneProtocol
 	somePackets
 )
@@ -137,6 +137,11 @@ func (t *foreignTable) mayRefuse(rules ...foreignRule) bool {
 	return t.reaches(rules, func(r foreignRule) bool { return r.refuses() || r.verdict == verdictUnknown })
 }
 
+// mayAccept reports whether one of the rules, or a chain to which they lead, can accept a packet.
+func (t *foreignTable) mayAccept(rules ...foreignRule) bool {
+	return t.reaches(rules, func(r foreignRule) bool { return r.verdict == verdictAccept || r.verdict == verdictUnknown })
+}
+
 // ruleParts collects what a reader finds in a rule.
 type ruleParts struct {
 	verdict         verdict
@@ -182,8 +187,8 @@ func verdictOfTarget(name string) verdict {
 // classify returns the rule that consists of the parts.
 func (e Exception) classify(p ruleParts) foreignRule {
 	r := foreignRule{verdict: p.verdict, target: p.target}
-	// A limit on a log is no condition worth keeping. nft itself adds the family to "reject with icmp", and does not show it.
-	isLimited := p.limited && p.verdict != verdictNone
+	// A limit on logs or on rejections only saves work, and a drop follows it. nft itself adds the family to "reject with icmp".
+	isLimited := p.limited && p.verdict != verdictNone && p.verdict != verdictReject
 	hasFamily := p.onlyIPv4 && p.verdict != verdictReject
 	switch {
 	case p.hasOther, isLimited:

@@ -44,7 +44,7 @@ var firewalls = []firewall{
 			{on: "iptables -I DOCKER-USER -s $bad -j REJECT && iptables -I DOCKER-USER -d $bad -j REJECT", off: "iptables -F DOCKER-USER"},
 			{on: "iptables-legacy -I FORWARD 2 -s $bad -j REJECT && iptables-legacy -I FORWARD 5 -d $bad -j REJECT",
 				off: "iptables-legacy -D FORWARD -s $bad -j REJECT && iptables-legacy -D FORWARD -d $bad -j REJECT"},
-			{guide: "### With iptables", off: "iptables -D FORWARD 1 && ip6tables -D FORWARD 1"},
+			{guide: "### With iptables", off: "iptables -D FORWARD 1 && iptables -D FORWARD 1 && ip6tables -D FORWARD 1"},
 			{guide: "### With nftables", off: "nft delete table inet published_ports"},
 		}},
 	// "ufw disable" deletes its rules before its policy, and drops all packets in between.
