@@ -195,13 +195,13 @@ func loseDatabaseHost(t *trial) {
 	}
 	at := t.cutPower(host)
 	if !t.failover {
-		t.do("yes | " + t.code("## Replace a lost host", "--to dev03=--to "+t.admin, "off dev02=off "+host))
+		t.do("yes | " + t.codeIn(nodeDownPage, "### Restore a pinned volume from its backup", "--to dev03=--to "+t.admin, "off dev02=off "+host))
 		t.unsaved = span{saved, t.outage.to}
 		t.awaitDatabase(at, restoreLimit)
 	}
-	t.join(spare, t.typed(t.admin, "If it stays away, remove its node", "dev02="+host))
+	t.join(spare, t.typedFrom(nodeDownPage, t.admin, "### Remove a manager", "dev02="+host))
 	t.nodes[slices.Index(t.nodes, host)] = spare
-	t.typed(t.admin, "Give the job the new addresses")
+	t.typedFrom(nodeDownPage, t.admin, "### Update what refers to the old host")
 	if !t.failover {
 		t.do("ctl volume backup create shop_data")
 	}

@@ -22,6 +22,10 @@ import (
 const (
 	guides = "../../../docs/how-to/"
 	page   = guides + "production.md"
+
+	// The runbooks continue the guide.
+	nodeDownPage     = guides + "node-down.md"
+	allHostsLostPage = guides + "all-hosts-lost.md"
 )
 
 // newSwarm creates all that the guide needs. The hosts of the swarm are still off.
@@ -82,7 +86,13 @@ cat pebble.crt`)
 // code returns the block of the guide after words. See [guide.Code] for the changes.
 func (s *swarm) code(words string, changes ...string) string {
 	s.Helper()
-	code, err := guide.Code(page, words, changes...)
+	return s.codeIn(page, words, changes...)
+}
+
+// codeIn is code for the page at path.
+func (s *swarm) codeIn(path, words string, changes ...string) string {
+	s.Helper()
+	code, err := guide.Code(path, words, changes...)
 	s.check(err)
 	return s.values.Replace(code)
 }
@@ -90,7 +100,13 @@ func (s *swarm) code(words string, changes ...string) string {
 // typed runs a block of the guide on a host, and returns the last line of its output.
 func (s *swarm) typed(host, words string, changes ...string) string {
 	s.Helper()
-	out := s.on(host, strings.ReplaceAll(s.code(words, changes...), " && ", "; ")) // "set -e" ignores a failure before &&
+	return s.typedFrom(page, host, words, changes...)
+}
+
+// typedFrom is typed for the page at path.
+func (s *swarm) typedFrom(path, host, words string, changes ...string) string {
+	s.Helper()
+	out := s.on(host, strings.ReplaceAll(s.codeIn(path, words, changes...), " && ", "; ")) // "set -e" ignores a failure before &&
 	return out[strings.LastIndex(out, "\n")+1:]
 }
 

@@ -13,16 +13,16 @@ func (s *swarm) loseAllHosts() {
 	s.install(s.admin)
 	s.copyTo(s.admin, "swarm.key", s.Hosts[desk].MachinePath("/tmp/swarm.key"))
 	s.downloadSwarmBackup(s.admin)
-	s.typed(s.admin, "## All hosts are lost")
+	s.typedFrom(allHostsLostPage, s.admin, "## 4. Restore the swarm")
 	s.prints(recoveryLimit, "ctl node ls | grep -c Down", "3\n")
 	former := s.do("ctl volume ls | grep -w shop_data | grep -o 'dev0.' | head -1")
 	down := s.do("ctl node ls | grep Down | grep -o 'dev0.' | xargs")
-	s.typed(s.admin, "shows its former host", "ctl volume=yes | ctl volume", "off dev02=off "+former, "dev01 dev02 dev03="+down)
+	s.typedFrom(allHostsLostPage, s.admin, "### Pinned volumes", "ctl volume=yes | ctl volume", "off dev02=off "+former, "dev01 dev02 dev03="+down)
 
 	s.client.during(s.Ctx, func() { s.awaitOrders() })
 	if lost, err := s.client.takeLost(); len(lost) > 0 || err != nil {
 		s.Errorf("after the loss of all hosts, %d saved rows are missing: %v", len(lost), err)
 	}
-	s.typed(s.admin, "Give the job the new addresses")
+	s.typedFrom(nodeDownPage, s.admin, "### Update what refers to the old host")
 	s.do("ctl volume backup create shop_data")
 }
