@@ -1,11 +1,15 @@
 # Generated files, experiments and measurements.
 
-.PHONY: proto docs picture man lab stability soak recovery bench microbench cover
+.PHONY: proto docs command-reference picture man lab stability soak recovery bench microbench cover
 
 proto: $(BUF) ## generate the protobuf code
 	$(PRODUCT) $(BUF) generate
 
-docs: ## generate docs/reference/cli.md from the commands
+docs: ## build the manual as a site into bin/site, without a network; fails for a broken link
+	$(call phase,manual,tools/packages.sh $(DOCS_PACKAGES) && PYTHONDONTWRITEBYTECODE=1 PYTHONWARNINGS=ignore mkdocs build -f tools/site/mkdocs.yml)
+	@echo 'To read it with search, run "python3 -m http.server -b 127.0.0.1 -d bin/site", and open http://127.0.0.1:8000'
+
+command-reference: ## generate docs/reference/cli.md from the commands
 	SKEP_WRITE_DOCS=1 $(PRODUCT) $(GO) test -count=1 -run TheCommandReferenceIsCurrent ./cli
 
 picture: as-root lab-packages build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)

@@ -35,6 +35,7 @@ LAB_PACKAGES   := $(NODE_PACKAGES) ip=iproute2 busybox=busybox-static mkfs.ext4=
 TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh mandoc=mandoc col=bsdextrautils systemd-analyze=systemd openssl=openssl \
 	curl=curl mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
+DOCS_PACKAGES    := mkdocs=mkdocs /usr/share/doc/mkdocs-material=mkdocs-material
 
 .PHONY: as-root packages lab-packages backup-packages database-packages fuse-packages
 
@@ -43,7 +44,7 @@ as-root:
 	@[ "$$(id -u)" = 0 ] || { echo '"make $(MAKECMDGOALS)" needs root: sudo env "PATH=$$PATH" make $(strip $(MAKECMDGOALS) $(MAKEOVERRIDES))' >&2; exit 1; }
 
 packages: ## install the Debian packages that the tests need, if they are missing
-	@tools/packages.sh $(TEST_PACKAGES) $(BROWSER_PACKAGES)
+	@tools/packages.sh $(TEST_PACKAGES) $(BROWSER_PACKAGES) $(DOCS_PACKAGES)
 
 backup-packages:
 	@tools/packages.sh mkfs.xfs=xfsprogs restic=restic age-keygen=age

@@ -16,7 +16,7 @@ BASE ?= main
 
 # Tests on lab hosts mostly wait. In their pauses, these phases use the CPUs, at a lower priority. They can stand still
 # for seconds, so none of them may depend on the wall clock.
-BACKGROUND_PHASES := $(SOURCE_CHECKS) verify alerts sim virtualtime invariants cross CROSS_SYSTEMS='darwin/arm64 windows/amd64'
+BACKGROUND_PHASES := $(SOURCE_CHECKS) docs verify alerts sim virtualtime invariants cross CROSS_SYSTEMS='darwin/arm64 windows/amd64'
 FOREGROUND_PHASES := lab-test machine cli released browser
 # These run alone: the race detector uses all CPUs, and the managers of "quorum" have to be fast enough for its writers.
 LAST_PHASES := race-changed quorum
