@@ -225,12 +225,12 @@ func (p *path) effectOfOwnRules(specific int) (accepted, skipsRules bool) {
 
 // hasOwnRules reports whether the chain has exactly the two rules of the exception, at this place. Rules that only accept or log
 // may follow them. Otherwise two programs that both want to be last would move their rules forever.
-func (at place) hasOwnRules() bool {
-	own := at.chain.own
-	if len(own) != 2 || own[0].own == own[1].own || own[1].before > at.index {
+func (p place) hasOwnRules() bool {
+	own := p.chain.own
+	if len(own) != 2 || own[0].own == own[1].own || own[1].before > p.index {
 		return false
 	}
-	return !slices.ContainsFunc(at.chain.rules[own[0].before:at.index], func(r foreignRule) bool {
+	return !slices.ContainsFunc(p.chain.rules[own[0].before:p.index], func(r foreignRule) bool {
 		return r.verdict != verdictAccept && !r.onlyLogs()
 	})
 }
