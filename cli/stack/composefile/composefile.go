@@ -15,6 +15,7 @@ import (
 	"io"
 	"maps"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -78,7 +79,7 @@ func Read(o Options) (*File, error) {
 		}
 		return f, err
 	}
-	if err := f.checkSpaces(); err != nil {
+	if err := errors.Join(f.checkSpaces(), f.checkTopLevel()); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -148,10 +149,21 @@ func (f *File) Project(ctx context.Context) (project *types.Project, err error) 
 	return project, fault
 }
 
+// load does the work of loader.LoadWithContext, which cannot be used: it takes labels, variables and options whose names begin
+// with "x-" for extensions, and replaces them by one with the name "#extensions".
 func (f *File) load(ctx context.Context) (*types.Project, error) {
-	return loader.LoadWithContext(ctx, f.copyDetails(), withoutNames, withOneLetterVolumes, func(o *loader.Options) {
-		o.SkipConsistencyCheck, o.SkipResolveEnvironment, o.Profiles = true, true, []string{"*"}
-	})
+	details := f.copyDetails()
+	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, withOneLetterVolumes)
+	if err != nil {
+		return nil, err
+	}
+	delete(model, "name")
+	groupExtensions(model, reflect.TypeFor[types.Project]())
+	project := &types.Project{Name: projectName, WorkingDir: details.WorkingDir, Environment: details.Environment}
+	if err := loader.Transform(model, project); err != nil {
+		return nil, err
+	}
+	return project.WithServicesLabelsResolved(false)
 }
 
 // Merged returns the merged files as YAML that can be deployed: it writes a dollar sign of a value as "$$". With
@@ -176,6 +188,7 @@ func (f *File) Merged(ctx context.Context, variables bool) (text []byte, err err
 	}
 	delete(model, "name") // Docker refuses it in stack files
 	delete(model, "version")
+	dropAnchorHolders(model)
 	hideData(model)
 	if !variables {
 		escapeDollars(model)

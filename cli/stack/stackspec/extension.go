@@ -51,7 +51,7 @@ func (t *translator) setExtension(out *Service, value any) {
 }
 
 // checkExtensions refuses each key that is meant for Skep, but would be ignored like the extension of another program: x-skep
-// in a wrong place, or in another spelling. At the top of a file, such a key can hold an anchor.
+// in a wrong place, or in another spelling. Package composefile checks the top level of a file, where such a key can hold an anchor.
 func (t *translator) checkExtensions() {
 	for _, key := range slices.Sorted(maps.Keys(t.project.Services)) {
 		if t.isActive(key) {
@@ -87,6 +87,8 @@ func (t *translator) checkExtensionsIn(at Path, part reflect.Value) {
 			for _, key := range sortedKeys(part) {
 				t.checkExtensionsIn(at.With(key.String()), part.MapIndex(key))
 			}
+		} else {
+			t.checkChosenKeys(at, part)
 		}
 	case reflect.Slice:
 		if hasParts(part.Type().Elem()) {
@@ -107,11 +109,29 @@ func sortedKeys(mapping reflect.Value) []reflect.Value {
 	return slices.SortedFunc(mapping.Seq(), func(a, b reflect.Value) int { return cmp.Compare(a.String(), b.String()) })
 }
 
+// isOwnKey reports whether a key is meant for Skep: it is x-skep, or a misspelling that begins with it.
+func isOwnKey(key string) bool { return strings.HasPrefix(strings.ToLower(key), ownKey) }
+
+// checkChosenKeys checks a mapping whose keys the user chooses, such as labels. Its faults cannot be ignored, because the
+// key would not be left out.
+func (t *translator) checkChosenKeys(at Path, mapping reflect.Value) {
+	var own []string
+	for key := range mapping.Seq() {
+		if isOwnKey(key.String()) {
+			own = append(own, key.String())
+		}
+	}
+	slices.Sort(own)
+	for _, key := range own {
+		t.fault(at.With(key), "want x-skep directly below the service, beside image, such as x-skep: {exclusive: true}")
+	}
+}
+
 // checkExtensionKey checks one key of the part at.
 func (t *translator) checkExtensionKey(at Path, key string) {
 	isService := len(at) == 2 && at[0] == "services"
 	switch {
-	case !strings.HasPrefix(strings.ToLower(key), ownKey):
+	case !isOwnKey(key):
 	case key != ownKey:
 		t.unsupported(at.With(key), "want the key x-skep, with a mapping of its settings, such as x-skep: {exclusive: true}")
 	case !isService:

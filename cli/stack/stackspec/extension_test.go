@@ -82,6 +82,15 @@ func TestAnExtensionThatWouldBeIgnoredIsAFault(t *testing.T) {
 		"services.web.deploy.placement.x-skep want it directly below": web(func(s *types.ServiceConfig) {
 			s.Deploy = &types.DeployConfig{Placement: types.Placement{Extensions: own}}
 		}),
+		"services.web.labels.x-skep.exclusive want x-skep directly below": web(func(s *types.ServiceConfig) {
+			s.Labels = types.Labels{"x-skep.exclusive": "true", "x-team": "shop"}
+		}),
+		"services.web.environment.X-Skep want x-skep directly below": web(func(s *types.ServiceConfig) {
+			s.Environment = types.MappingWithEquals{"X-Skep": nil}
+		}),
+		"services.web.deploy.labels.x-skep want x-skep directly below": web(func(s *types.ServiceConfig) {
+			s.Deploy = &types.DeployConfig{Labels: types.Labels{"x-skep": ""}}
+		}),
 		"services.web.ports.0.x-skep.canary want the key x-skep": web(func(s *types.ServiceConfig) {
 			s.Ports = []types.ServicePortConfig{{Target: 80, Extensions: types.Extensions{"x-skep.canary": 1}}}
 		}),
