@@ -29,6 +29,12 @@ const (
 // saveBackup runs the script of the example with a login file and a bucket. It returns what the script has printed.
 func saveBackup(t *testing.T, login string, bucket http.HandlerFunc) (string, error) {
 	t.Helper()
+	return saveBackupWith(t, login, bucket, "backup", "SKEP_BACKUP_NAME=name")
+}
+
+// saveBackupWith is saveBackup with another input and environment. Like "sh save-backup", it ignores the first line of the script.
+func saveBackupWith(t *testing.T, login string, bucket http.HandlerFunc, input string, env ...string) (string, error) {
+	t.Helper()
 	testenv.Need(t, "curl", "awk", "iconv")
 	script, err := os.ReadFile(source + "/etc/skep/save-backup")
 	if err != nil {
@@ -41,8 +47,8 @@ func saveBackup(t *testing.T, login string, bucket http.HandlerFunc) (string, er
 	server := httptest.NewServer(bucket)
 	defer server.Close()
 	values := strings.NewReplacer("https://s3.example.com", server.URL, "/etc/skep/s3.env", file)
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", values.Replace(string(script)))
-	cmd.Env, cmd.Stdin = []string{"PATH=" + os.Getenv("PATH"), "SKEP_BACKUP_NAME=name"}, strings.NewReader("backup")
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", values.Replace(string(script)))
+	cmd.Env, cmd.Stdin = append(env, "PATH="+os.Getenv("PATH")), strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -87,6 +93,19 @@ func TestTheBackupScriptFailsUnlessTheBucketStoresTheFile(t *testing.T) {
 		})
 		if (err == nil) != (status == http.StatusOK) {
 			t.Errorf("after status %d, the script returns %v: %s", status, err, out)
+		}
+	}
+}
+
+func TestTheBackupScriptSendsNothingWithoutABackupAndItsName(t *testing.T) {
+	for _, c := range []struct{ input, env, want string }{
+		{"", "SKEP_BACKUP_NAME=name", "standard input is empty"},
+		{"backup", "SKEP_BACKUP_NAME=", "SKEP_BACKUP_NAME is not set"},
+		{"backup", "OTHER=name", "SKEP_BACKUP_NAME is not set"},
+	} {
+		bucket := func(http.ResponseWriter, *http.Request) { t.Errorf("%+v: the bucket gets a request", c) }
+		if out, err := saveBackupWith(t, plainLogin, bucket, c.input, c.env); err == nil || !strings.Contains(out, c.want) {
+			t.Errorf("%+v: got %v and the output %q", c, err, out)
 		}
 	}
 }
