@@ -5,6 +5,8 @@ package production
 import (
 	"context"
 	"errors"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +21,8 @@ const (
 	autolockPage = guides + "autolock.md"
 	// manager is the only node of the swarm, and keyServer runs Tang.
 	manager, keyServer = "dev01", "tang"
+	// These words of the guide come before the flags of its recipes.
+	tpmFlag, tangFlag, kmsFlag = "Add this flag inside", "Add this flag to", "On AWS, the flag"
 )
 
 // useEmulatedTPM lets systemd-creds use the emulator at the port in /tmp/tpm, and never a TPM of this machine. The emulator
@@ -77,10 +81,19 @@ func (m *sealedManager) code(words string, changes ...string) string {
 	return code
 }
 
-// readFlags splits the SKEP_FLAGS after words. Like systemd, it keeps a text in quotes together.
+// splitFlags prints each flag of SKEP_FLAGS in a line. Like systemd, it keeps a text in quotes together.
+const splitFlags = `eval "set -- $SKEP_FLAGS"; printf '%s\n' "$@"`
+
+// withFlag returns the text of /etc/default/skep with a flag before the last quotation mark, as the guide says.
+func withFlag(settings, flag string) string {
+	end := strings.LastIndex(settings, `"`)
+	return settings[:end] + " " + strings.TrimSpace(flag) + settings[end:]
+}
+
+// readFlags takes the flag after words for the daemon.
 func (m *sealedManager) readFlags(words string) {
 	m.Helper()
-	m.flags = strings.Split(strings.TrimSpace(m.Must(manager, m.code(words)+`eval "set -- $SKEP_FLAGS"; printf '%s\n' "$@"`)), "\n")
+	m.flags = strings.Split(strings.TrimSpace(m.Must(manager, withFlag(`SKEP_FLAGS="";`, m.code(words))+splitFlags)), "\n")
 }
 
 func (m *sealedManager) awaitState(state string) {
@@ -143,11 +156,41 @@ func (m *sealedManager) unlockAndSeal() {
 	m.restartUnlocked()
 }
 
+func TestTheFlagsOfTheRecipesKeepThoseOfTheExample(t *testing.T) {
+	example, err := os.ReadFile(source + "/etc/default/skep")
+	if err != nil {
+		t.Fatal(err)
+	}
+	flagsOf := func(settings string) string {
+		out, err := exec.CommandContext(t.Context(), "sh", "-ec", settings+splitFlags).Output()
+		if err != nil {
+			t.Errorf("%s: %v", settings, err)
+		}
+		return string(out)
+	}
+	before := flagsOf(string(example))
+	for _, words := range []string{tpmFlag, tangFlag, kmsFlag} {
+		flag, err := guide.Code(autolockPage, words)
+		if err != nil {
+			t.Error(err)
+			continue
+		}
+		if strings.Contains(flag, "SKEP_FLAGS=") {
+			t.Errorf("%q replaces the other flags of the daemon", flag)
+			continue
+		}
+		got := flagsOf(withFlag(string(example), flag))
+		if command, ok := strings.CutPrefix(got, before+"--unlock-command\n"); !ok || strings.Count(command, "\n") != 1 {
+			t.Errorf("%q: got the flags %q, want those of the example and one unlock command", flag, got)
+		}
+	}
+}
+
 func TestTheRecipeForATPMUnlocksOnlyWithThatTPM(t *testing.T) {
 	m := newSealedManager(t, []string{"systemd", "swtpm", "tpm2-tools", "libtss2-tcti-swtpm0"})
 	m.Must(manager, useEmulatedTPM)
 	m.seal = m.code("### With a TPM")
-	m.readFlags("Add the unlock command")
+	m.readFlags(tpmFlag)
 	m.wantNoSeal() // the host has no TPM yet
 
 	m.Must(manager, startTPM("2321"))
@@ -173,7 +216,7 @@ setsid systemd-socket-activate --inetd --accept --listen 80 /usr/libexec/tangd /
 	m.Until(keyServer, "tang-show-keys >/tmp/thumbprint && echo ready", "ready")
 	address, thumbprint := m.Hosts[keyServer].Address().String(), strings.TrimSpace(m.Must(keyServer, "cat /tmp/thumbprint"))
 	m.seal = m.code("### With a Tang server", "tang.example.com="+address, "THUMBPRINT="+thumbprint)
-	m.readFlags("Add this command")
+	m.readFlags(tangFlag)
 	m.Must(manager, m.seal, "sealed\n")
 	m.restartUnlocked()
 	m.rotate("/etc/skep/unlock.jwe")
