@@ -254,7 +254,7 @@ func (a *addition) checkReady(ctx context.Context, h *host) error {
 	})
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		return iostreams.WithHint(fmt.Errorf("it has the node %s, which is not ready", nameOf(h.node)),
-			`after a restore, run the command of "ctl swarm join-token worker" on the host; otherwise "ctl info" there shows why`)
+			`after a restore, run on the host the join command that "ctl swarm token create --role worker" prints; otherwise "ctl info" there shows why`)
 	}
 	return err
 }

@@ -218,7 +218,7 @@ func TestAMemberWithoutContactIsNoSuccess(t *testing.T) {
 	inWorld(t, "m1 w1", func(w *world) {
 		status := w.hosts["w1"].node.GetNode().GetStatus()
 		status.State = modelv1.NodeState_NODE_STATE_DOWN
-		wantError(t, w.add(worker, w.own(v1), "w1"), "it has the node w1, which is not ready", "after a restore")
+		wantError(t, w.add(worker, w.own(v1), "w1"), "it has the node w1, which is not ready", "after a restore", "ctl swarm token create --role worker")
 		w.later(readyTime/2, "contact", func() { status.State = modelv1.NodeState_NODE_STATE_READY })
 		w.must(w.add(manager, w.own(v1), "w1"))
 		if got := w.err.String(); !strings.Contains(got, "w1 keeps its role") {

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	tokenHint    = `show one on a manager with "ctl swarm join-token worker"`
+	tokenHint    = `create one on a manager with "ctl swarm token create --role worker"`
 	maxTokenSize = 4096
 )
 
@@ -49,7 +49,7 @@ func join(s *iostreams.Streams) *cli.Command {
 			}
 			if err != nil {
 				if rpc.HintOf(err) == "" && ctx.Err() == nil {
-					err = iostreams.WithHint(err, `"ctl swarm join-token worker" on a manager prints the command with its address`)
+					err = iostreams.WithHint(err, `"ctl swarm token create --role worker" on a manager prints a join command with a new token and the manager's address`)
 				}
 				return err
 			}
