@@ -96,6 +96,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 		HideHelp:                  true, // every command has its own help flag, because the library modifies its shared one
 		HideVersion:               true,
 		Commands:                  rootCommands(s),
+		Metadata:                  man.Metadata(guides),
 		Reader:                    s.In,
 		Writer:                    s.Out,
 		ErrWriter:                 s.Err,
@@ -109,7 +110,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 	return app
 }
 
-// rootCommands returns the commands in the order of the help.
+// rootCommands returns the commands of ctl. Each visible command needs a place in commandGroups.
 func rootCommands(s *iostreams.Streams) []*cli.Command {
 	return slices.Concat([]*cli.Command{
 		swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s),

@@ -234,3 +234,10 @@ func (s *Swarm) RemoveNode(_ context.Context, q *controlv1.RemoveNodeRequest) (*
 	s.notifyWatches()
 	return &controlv1.RemoveNodeResponse{Id: n.Node.Id}, nil
 }
+
+// CheckSwarm implements the Control service. It has one check, which finds no weakness.
+func (s *Swarm) CheckSwarm(context.Context, *controlv1.CheckSwarmRequest) (*controlv1.CheckSwarmResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return &controlv1.CheckSwarmResponse{Checks: []*controlv1.SwarmCheck{{Name: "join-tokens"}}}, s.recordCall("CheckSwarm")
+}

@@ -26,7 +26,7 @@ func PrintHelp(s *iostreams.Streams, app *cli.App, path []string) error {
 		}
 		names = append(names, c.Name)
 	}
-	_, err := fmt.Fprint(s.Out, help(c, names, s.Width()))
+	_, err := fmt.Fprint(s.Out, help(c, names, guideOf(app, names), s.Width()))
 	return err
 }
 
@@ -40,7 +40,7 @@ type explained struct{ term, text string }
 
 // help returns the help of a command in the layout of Docker's, for a terminal of width columns. If width is 0, the
 // output is no terminal. Each flag then has one line, so that grep finds a flag with its description.
-func help(c *cli.Command, path []string, width int) string {
+func help(c *cli.Command, path []string, guide Guide, width int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Usage:  %s\n\n%s\n", usageLine(c, path), wrap(sentence(c.Usage), 0, width))
 	for text := range strings.Lines(c.Description) {
@@ -52,23 +52,40 @@ func help(c *cli.Command, path []string, width int) string {
 		parent := strings.Join(path[:len(path)-1], " ")
 		fmt.Fprintf(&b, "\nAliases:\n  %s %s\n", parent, strings.Join(c.Names(), ", "+parent+" "))
 	}
-	var commands, options []explained
-	for _, sub := range c.Subcommands {
-		if !sub.Hidden {
-			commands = append(commands, explained{sub.Name, sentence(sub.Usage)})
+	writeExamples(&b, guide.Examples, width)
+	commands := guide.commandSections(c)
+	for _, section := range commands {
+		var list []explained
+		for _, sub := range section.items {
+			list = append(list, explained{sub.Name, sentence(sub.Usage)})
 		}
+		writeSection(&b, section.title, list, width)
 	}
-	for _, f := range c.Flags {
-		if d, ok := describe(f); ok {
-			options = append(options, explained{d.spelling(), d.complete(d.text(), plain)})
+	for _, section := range guide.flagSections(c) {
+		var list []explained
+		for _, d := range section.items {
+			list = append(list, explained{d.spelling(), d.complete(d.text(), plain)})
 		}
+		writeSection(&b, section.title, list, width)
 	}
-	writeSection(&b, "Commands", commands, width)
-	writeSection(&b, "Options", options, width)
 	if len(commands) > 0 {
 		fmt.Fprintf(&b, "\n\"%s COMMAND --help\" shows the options of a command.\n", strings.Join(path, " "))
 	}
 	return b.String()
+}
+
+// writeExamples writes each example below a shell comment with its purpose. It never wraps a command line, so that
+// users can copy the line.
+func writeExamples(b *strings.Builder, examples []Example, width int) {
+	if len(examples) == 0 {
+		return
+	}
+	const comment = "  # "
+	b.WriteString("\nExamples:")
+	for _, e := range examples {
+		purpose := strings.ReplaceAll(wrap(e.Purpose, len(comment), width), "\n"+strings.Repeat(" ", len(comment)), "\n"+comment)
+		fmt.Fprintf(b, "\n%s%s\n  %s\n", comment, purpose, e.Line)
+	}
 }
 
 // maxTerm limits the width of the column with the terms on a terminal. The explanation of a longer term begins on
@@ -76,9 +93,6 @@ func help(c *cli.Command, path []string, width int) string {
 const maxTerm = 34
 
 func writeSection(b *strings.Builder, title string, list []explained, width int) {
-	if len(list) == 0 {
-		return
-	}
 	column := 0
 	for _, e := range list {
 		if n := formatter.Width(e.term); n <= maxTerm || width == 0 {

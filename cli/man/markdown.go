@@ -19,12 +19,12 @@ func Markdown(app *cli.App) string {
 	}
 	root := rootCommand(app)
 	root.Description = "" // the table above has the exit codes
-	markdown(&b, root, nil)
+	markdown(&b, app, root, nil)
 	return b.String()
 }
 
 // markdown writes the section of a command, then those of its subcommands.
-func markdown(b *strings.Builder, c *cli.Command, path []string) {
+func markdown(b *strings.Builder, app *cli.App, c *cli.Command, path []string) {
 	if c.Hidden {
 		return
 	}
@@ -35,17 +35,53 @@ func markdown(b *strings.Builder, c *cli.Command, path []string) {
 			fmt.Fprintf(b, "\n%s\n", escapeMarkdown(text))
 		}
 	}
-	var rows []string
-	for _, f := range c.Flags {
-		if d, ok := describe(f); ok && !slices.Contains(d.Names, "--help") {
-			rows = append(rows, flagRow(d))
+	guide := guideOf(app, path)
+	markdownExamples(b, guide.Examples)
+	if len(guide.CommandGroups) > 0 { // a short list of commands needs no index
+		markdownCommands(b, guide.commandSections(c), path)
+	}
+	markdownFlags(b, guide.flagSections(c), len(guide.CommandGroups)+len(guide.FlagGroups)+len(guide.Examples) > 0)
+	for _, sub := range c.Subcommands {
+		markdown(b, app, sub, path)
+	}
+}
+
+func markdownExamples(b *strings.Builder, examples []Example) {
+	if len(examples) == 0 {
+		return
+	}
+	b.WriteString("\n**Examples**\n")
+	for _, e := range examples {
+		fmt.Fprintf(b, "\n%s\n\n```sh\n%s\n```\n", escapeMarkdown(e.Purpose), e.Line)
+	}
+}
+
+// markdownCommands writes tables with links to the subcommands of the command at path.
+func markdownCommands(b *strings.Builder, sections []section[*cli.Command], path []string) {
+	for _, section := range sections {
+		fmt.Fprintf(b, "\n**%s**\n\n| Command | Description |\n|---|---|\n", escapeMarkdown(section.title))
+		for _, sub := range section.items {
+			fmt.Fprintf(b, "| [`%s`](#%s-%s) | %s |\n", sub.Name, strings.Join(path, "-"), sub.Name, escapeMarkdown(sentence(sub.Usage)))
 		}
 	}
-	if len(rows) > 0 {
+}
+
+// markdownFlags writes a table for each section, without --help. If titled is true, each table has a heading.
+func markdownFlags(b *strings.Builder, sections []section[flagDoc], titled bool) {
+	for _, section := range sections {
+		var rows []string
+		for _, d := range section.items {
+			if !slices.Contains(d.Names, "--help") {
+				rows = append(rows, flagRow(d))
+			}
+		}
+		if len(rows) == 0 {
+			continue
+		}
+		if titled {
+			fmt.Fprintf(b, "\n**%s**\n", escapeMarkdown(section.title))
+		}
 		b.WriteString("\n| Option | Description |\n|---|---|\n" + strings.Join(rows, ""))
-	}
-	for _, sub := range c.Subcommands {
-		markdown(b, sub, path)
 	}
 }
 

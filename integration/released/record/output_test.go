@@ -46,9 +46,7 @@ func (r recorder) flagsBelow(command string) table {
 			rows = append(rows, []string{command, m[1], value})
 		}
 	}
-	_, subcommands, _ := strings.Cut(help, "\nCommands:\n")
-	subcommands, _, _ = strings.Cut(subcommands, "\n\n")
-	for _, m := range subcommandLine.FindAllStringSubmatch(subcommands, -1) {
+	for _, m := range subcommandLine.FindAllStringSubmatch(help, -1) { // under one heading or several
 		rows = append(rows, r.flagsBelow(command+" "+m[1])...)
 	}
 	return rows
