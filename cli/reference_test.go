@@ -15,7 +15,7 @@ import (
 const referencePage = "../docs/reference/cli.md"
 
 // TestTheCommandReferenceIsCurrent compares the page with the commands. SKEP_WRITE_DOCS=1
-// writes it; "make docs" sets that.
+// writes it; "make command-reference" sets that.
 func TestTheCommandReferenceIsCurrent(t *testing.T) {
 	want := man.Markdown(newApp(&iostreams.Streams{}))
 	if os.Getenv("SKEP_WRITE_DOCS") != "" {
@@ -28,7 +28,7 @@ func TestTheCommandReferenceIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("%s does not match the commands; run: make docs", referencePage)
+		t.Errorf("%s does not match the commands; run: make command-reference", referencePage)
 	}
 }
 

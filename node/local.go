@@ -102,7 +102,7 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 	}
 	token, err := ca.ParseToken(req.GetToken())
 	if err != nil {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err), `show one on a manager with "ctl swarm join-token worker"`)
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err), `create one on a manager with "ctl swarm token create --role worker"`)
 	}
 	if len(req.GetRemotes()) == 0 {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "join: the address of a manager is missing")

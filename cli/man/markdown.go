@@ -12,7 +12,7 @@ import (
 // shows, and the exit codes, as one page.
 func Markdown(app *cli.App) string {
 	var b strings.Builder
-	b.WriteString("# Command reference\n\nThis page is generated from the commands by `make docs`. `ctl COMMAND --help` shows the same text.\n" +
+	b.WriteString("# Command reference\n\nThis page is generated from the commands by `make command-reference`. `ctl COMMAND --help` shows the same text.\n" +
 		"Flags may stand before and after arguments, and `--` ends them.\n\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n")
 	for _, c := range exitCodes {
 		fmt.Fprintf(&b, "| %d | %s |\n", c.Code, c.Meaning)
