@@ -11,11 +11,9 @@ import (
 )
 
 const (
-	// threatModelPage states each security claim as an item of a list.
-	threatModelPage = "docs/concepts/threat-model.md"
-	// securityTestsPage repeats each claim in a row of a table, with its tests.
+	// securityTestsPage states each security claim in a row of a table, with its tests.
 	securityTestsPage = "docs/dev/security-tests.md"
-	// claimsHeading begins the claims on both pages.
+	// claimsHeading begins the claims on securityTestsPage.
 	claimsHeading = "## Claims"
 )
 
@@ -89,48 +87,20 @@ func checkNamedTests(t *testing.T, page string, least int) {
 	}
 }
 
-func TestEachClaimOfTheThreatModelHasARowWithTests(t *testing.T) {
-	stated := claimsOf(t, threatModelPage, claimItem)
-	tested := claimsOf(t, securityTestsPage, claimRow)
-	for _, c := range stated {
-		if !slices.Contains(tested, c) {
-			t.Errorf("%s has no row for %q", securityTestsPage, c)
-		}
+func TestEachSecurityClaimNamesATest(t *testing.T) {
+	rows := claimRow.FindAllString(pageSection(t, securityTestsPage, claimsHeading), -1)
+	if len(rows) == 0 {
+		t.Fatalf("%s has no claims", securityTestsPage)
 	}
-	for _, c := range tested {
-		if !slices.Contains(stated, c) {
-			t.Errorf("%s does not state %q", threatModelPage, c)
-		}
-	}
-	for _, row := range claimRow.FindAllString(pageSection(t, securityTestsPage, claimsHeading), -1) {
-		if len(parseClaims(row, isRepositoryDir)) == 0 {
+	for _, row := range rows {
+		if !strings.HasPrefix(row, "| Claim |") && len(parseClaims(row, isRepositoryDir)) == 0 {
 			t.Errorf("%s names no test in %q", securityTestsPage, row)
 		}
 	}
 }
 
-// The first group is the text of a claim.
-var (
-	claimItem = regexp.MustCompile(`(?m)^- (.+?)\.?$`)
-	claimRow  = regexp.MustCompile("(?m)^\\| (.+) \\| `.+ \\|$")
-)
-
-// claimsOf returns the claims of a page as "heading: text". It drops the targets of links,
-// which depend on the folder of the page.
-func claimsOf(t *testing.T, page string, form *regexp.Regexp) []string {
-	t.Helper()
-	var claims []string
-	for part := range strings.SplitSeq(pageSection(t, page, claimsHeading), "\n### ") {
-		title, text, _ := strings.Cut(part, "\n")
-		for _, m := range form.FindAllStringSubmatch(text, -1) {
-			claims = append(claims, title+": "+linkTarget.ReplaceAllString(m[1], "]"))
-		}
-	}
-	if len(claims) == 0 {
-		t.Fatalf("%s has no claims", page)
-	}
-	return claims
-}
+// claimRow matches a row of a table, including the header.
+var claimRow = regexp.MustCompile(`(?m)^\| .+ \|$`)
 
 // pageSection returns the text between a heading of the second level and the next one.
 func pageSection(t *testing.T, page, title string) string {
