@@ -22,6 +22,8 @@ try:
     log.addFilter(warning_filter)
 except ImportError:  # newer versions count warnings without it
     pass
+# Otherwise mkdocs lists each design decision as missing from the navigation. Its option --quiet would also hide the warnings.
+logging.getLogger("mkdocs").setLevel(logging.WARNING)
 
 SECTION = re.compile(r"## (.+)")
 ENTRY = re.compile(r"- \[([^]]+)\]\(([^)#]+\.md)\)")
