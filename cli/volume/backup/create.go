@@ -227,7 +227,8 @@ func (r *repository) warnings(job *modelv1.TaskTemplate) (warnings []string) {
 	}
 	for _, name := range volumesOf(job) {
 		if others := backupspec.SameCommand(job, name); len(others) > 0 && !backupspec.IsFirstVolume(r.location, name) {
-			warnings = append(warnings, fmt.Sprintf("volume %s has the command of %s; if one container has both, repair the job with: ctl volume backup create --name %s --snapshot freeze %[1]s",
+			warnings = append(warnings, fmt.Sprintf("volume %s has the command of %s; if one container has both, and the command was not written for %[1]s, "+
+				"repair the job with: ctl volume backup create --name %[3]s --snapshot freeze %[1]s",
 				name, others[0], r.name))
 		}
 		for _, other := range r.jobs {

@@ -67,8 +67,15 @@ func wronglySavedVolumes(snap *store.Snapshot) (found weaknesses) {
 			repair = command("ctl volume backup create --snapshot freeze --name", append([]string{repository}, names...))
 		}
 		detail := "job " + job.GetSpec().GetName() + " runs the same command for this volume and another, so the backups can have the files of that other volume"
+		x, _ := id.FromBytes(job.GetId())
+		t := snap.Revision(x, job.GetTarget()).GetTemplate()
+		isFirst := func(name string) bool { return backupspec.IsFirstVolume(backupspec.TaskOf(t).Repository, name) }
 		for _, name := range names {
-			found = append(found, weakness(name, detail, repair...)...)
+			advice := ""
+			if len(repair) > 0 && !slices.ContainsFunc(backupspec.SameCommand(t, name), isFirst) {
+				advice = "; in the repair, leave out the volume for which the command was written"
+			}
+			found = append(found, weakness(name, detail+advice, repair...)...)
 		}
 	}
 	return found

@@ -82,6 +82,20 @@ func TestTheCheckTrustsNoVolumeOfACommandWhoseOwnerIsUnknown(t *testing.T) {
 	})
 }
 
+func TestTheCheckSaysToLeaveOutTheOwnerOfACommandOnlyIfItIsUnknown(t *testing.T) {
+	t.Parallel()
+	for repository, want := range map[string]bool{"ops": true, "data": false} {
+		inRestoreWorld(t, func(w *restoreWorld) {
+			w.add(92, "wal", 3)
+			w.createCommandJob(repository)
+			resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{})
+			if err != nil || strings.Contains(resp.String(), "leave out the volume") != want {
+				w.Errorf("repository %s: got %v, %v; want the advice: %v", repository, resp, err, want)
+			}
+		})
+	}
+}
+
 func TestTwoServicesCanHaveTheSameCommand(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
