@@ -15,8 +15,8 @@ const namesPerRead = 256
 const lostAndFound = "lost+found"
 
 // Resembles reports whether the files in the directory snapshot can be those of the directory volume. That is so if a file has the same
-// path in both, or if the volume, or a directory that both have, is empty in the volume.
-// Contents do not count, because a database writes other bytes into its copy.
+// path in both, or if the volume does not have any file. A file is any entry other than a directory.
+// Directories do not count, because names such as tmp are everywhere. Contents do not count, because a database writes other bytes into its copy.
 func Resembles(snapshot, volume string) (bool, error) {
 	copied, err := os.Open(snapshot)
 	if err != nil {
@@ -28,43 +28,65 @@ func Resembles(snapshot, volume string) (bool, error) {
 		return false, err
 	}
 	defer live.Close()
-	return dirsResemble(copied, live)
+	if shared, err := shareFile(copied, live); shared || err != nil {
+		return shared, err
+	}
+	found, err := hasFile(live, 0)
+	return !found, err
 }
 
-// dirsResemble reports whether both directories have an entry of the same name that matches, or live is empty.
-func dirsResemble(copied, live *os.File) (bool, error) {
-	matches, err := anyName(copied, func(name string) (bool, error) { return entriesResemble(entryIn(copied, name), entryIn(live, name)) })
-	if matches || err != nil {
-		return matches, err
+// shareFile reports whether a file has the same path below both directories.
+func shareFile(copied, live *os.File) (bool, error) {
+	return anyName(copied, func(name string) (bool, error) {
+		liveDir, isLiveFile, err := openIfDir(entryIn(live, name))
+		if liveDir != nil {
+			defer liveDir.Close()
+		} else if !isLiveFile {
+			return false, err
+		}
+		copiedDir, isCopiedFile, err := openIfDir(entryIn(copied, name))
+		if copiedDir == nil {
+			return isLiveFile && isCopiedFile, err
+		}
+		defer copiedDir.Close()
+		if isLiveFile {
+			return false, nil
+		}
+		return shareFile(copiedDir, liveDir)
+	})
+}
+
+// hasFile reports whether there is a file below dir, which is depth levels below the top. It assumes one below maxDepth.
+func hasFile(dir *os.File, depth int) (bool, error) {
+	if depth > maxDepth {
+		return true, nil
 	}
-	hasNames, err := anyName(live, func(string) (bool, error) { return true, nil })
+	found, err := anyName(dir, func(name string) (bool, error) {
+		child, isFile, err := openIfDir(entryIn(dir, name))
+		if child == nil {
+			return isFile, err
+		}
+		defer child.Close()
+		return hasFile(child, depth+1)
+	})
 	if errors.Is(err, unix.ENOENT) { // a container has removed the directory
 		return false, nil
 	}
-	return !hasNames, err
+	return found, err
 }
 
-// entriesResemble looks into two directories, because "tar c /data" also has the name data if the volume has such a directory.
-func entriesResemble(copied, live entry) (bool, error) {
-	liveDir, err := live.open(unix.O_RDONLY | unix.O_DIRECTORY)
+// openIfDir opens an entry if it is a directory. If the entry does not exist, all results are zero.
+func openIfDir(e entry) (dir *os.File, isFile bool, err error) {
+	dir, err = e.open(unix.O_RDONLY | unix.O_DIRECTORY)
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return false, nil
+		return nil, false, nil
 	case isNoDirectory(err):
-		return true, nil
+		return nil, true, nil
 	case err != nil:
-		return false, atFile(live.name, err)
+		return nil, false, atFile(e.name, err)
 	}
-	defer liveDir.Close()
-	copiedDir, err := copied.open(unix.O_RDONLY | unix.O_DIRECTORY)
-	switch {
-	case isNoDirectory(err):
-		return false, nil
-	case err != nil:
-		return false, atFile(copied.name, err)
-	}
-	defer copiedDir.Close()
-	return dirsResemble(copiedDir, liveDir)
+	return dir, false, nil
 }
 
 func isNoDirectory(err error) bool { return errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) }
