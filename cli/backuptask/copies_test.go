@@ -14,7 +14,7 @@ func TestAnArchiveThatIsNotItsVolumeFailsTheRunAndDeletesNothing(t *testing.T) {
 	f.keepDays = 2
 	f.write(f.dataDir+"/uploads/rows", "rows")
 	ids := []string{f.save(0, nil), f.save(day, nil), f.save(2*day, nil)}
-	f.archives, f.mismatched = []string{f.dataDir + "/uploads"}, []string{f.dataDir + "/uploads"}
+	f.mismatched = []string{f.dataDir + "/uploads"}
 	f.wantListed(append(ids, f.save(3*day, errMismatch))...)
 	if got := f.do(backupspec.List, "", nil).Backups; got[2].Mismatched != nil || !slices.Equal(got[3].Mismatched, []string{"uploads"}) {
 		t.Errorf("got %+v, want that only the last backup marks uploads", got)
@@ -33,11 +33,16 @@ func TestAListFindsTheCopiesInABackupWithoutTags(t *testing.T) {
 	volume("uploads", day, "rows")
 	volume("other-db", 2*day, "rows")
 	volume("photos", day, "photo")
-	volume("implied", 0, "only/file") // a directory that the archive lacks has the time of its volume
-	volume("implied2", 0, "only/file")
-	for dir, age := range map[string]time.Duration{"/implied": day, "/implied2": 2 * day} {
-		f.must(os.Chtimes(f.dataDir+dir+"/only", noon, noon.Add(-age)))
-		f.must(os.Chtimes(f.dataDir+dir, noon, noon.Add(-age)))
+	volume("deep", day, "only/file")
+	volume("deep2", day, "only/file")
+	volume("pg", day, "18/a")
+	volume("pg2", day, "18/b")
+	for _, dir := range []string{"/pg", "/pg/18", "/pg2", "/pg2/18"} {
+		f.must(os.Chtimes(f.dataDir+dir, noon, noon.Add(-day)))
+	}
+	for name, content := range map[string]string{"/redis/dump.rdb": "one", "/redis2/dump.rdb": "two"} {
+		f.write(f.dataDir+name, content)
+		f.must(os.Chtimes(f.dataDir+name, noon, noon))
 	}
 	f.must(os.CopyFS(f.store+"/db", os.DirFS("testdata/empty")))
 	f.name = "/db"
@@ -48,26 +53,39 @@ func TestAListFindsTheCopiesInABackupWithoutTags(t *testing.T) {
 	if got := f.do(backupspec.List, "", nil).Backups; !got[0].MayHaveCopies || got[0].Keep != "" || got[1].MayHaveCopies {
 		t.Errorf("got %+v, want a doubt only about the first backup", got)
 	}
-	want := []string{"implied", "implied2", "uploads"}
+	want := []string{"deep", "deep2", "uploads"}
 	if got := f.do(backupspec.List, id, nil).Backups[0]; got.MayHaveCopies || !slices.Equal(got.Mismatched, want) {
 		t.Errorf("got %+v, want the copies %v", got, want)
 	}
 }
 
+func TestABackupThatTheAgentHasCheckedIsNotComparedAgain(t *testing.T) {
+	s := snapshot{Paths: []string{"/data/a", "/data/b"}, Tags: []string{"keep=30d"}}
+	if b := s.backup("/data"); b.MayHaveCopies {
+		t.Errorf("got %+v, want no doubt about its volumes", b)
+	}
+}
+
 func TestTwoRunsOfACommandDifferOnlyInWhatHasChangedMeanwhile(t *testing.T) {
-	old, older, later := noon.Add(-day), noon.Add(-2*day), noon.Add(time.Minute)
+	old, older := listedFile{1, noon.Add(-day)}, listedFile{1, noon.Add(-2 * day)}
+	fresh, later, grown, empty := listedFile{1, noon}, listedFile{1, noon.Add(time.Minute)}, listedFile{2, noon}, listedFile{0, noon}
 	for name, c := range map[string]struct {
-		a, b top
-		want bool
+		a, b      fileList
+		differing string
+		want      bool
 	}{
-		"a busy database":   {top{"version": old, "base": old, "label": noon}, top{"version": old, "base": later, "label": later}, true},
-		"a new dump":        {top{"dump.rdb": noon.Truncate(time.Second)}, top{"dump.rdb": later}, true},
-		"a temporary file":  {top{"dump.rdb": old, "temp": noon}, top{"dump.rdb": old}, true},
-		"two databases":     {top{"version": old, "base": noon}, top{"version": older, "base": noon}, false},
-		"one name in both":  {top{"lock": noon, "a": old, "b": old}, top{"lock": noon, "c": old}, false},
-		"two empty volumes": {top{}, top{}, false},
+		"a busy database":          {fileList{"version": old, "base": old}, fileList{"version": old, "base": grown}, "base", true},
+		"the same dump":            {fileList{"dump": fresh}, fileList{"dump": later}, "", true},
+		"a temporary file":         {fileList{"dump": old, "temp": fresh}, fileList{"dump": old}, "", true},
+		"two dumps":                {fileList{"dump": fresh}, fileList{"dump": fresh}, "dump", false},
+		"two databases":            {fileList{"version": old, "base": fresh}, fileList{"version": older, "base": fresh}, "", false},
+		"two databases of one age": {fileList{"version": old, "id": old}, fileList{"version": old, "id": old}, "id", false},
+		"one name in both":         {fileList{"pid": fresh, "a": old, "b": old}, fileList{"pid": fresh, "c": old}, "", false},
+		"an empty file":            {fileList{"lock": empty}, fileList{"lock": empty}, "", false},
+		"two empty volumes":        {},
 	} {
-		if got := haveOneSource(c.a, c.b, noon); got != c.want || haveOneSource(c.b, c.a, noon) != got {
+		differs := map[string]bool{c.differing: true}
+		if got := haveOneSource(c.a, c.b, differs, noon); got != c.want || haveOneSource(c.b, c.a, differs, noon) != got {
 			t.Errorf("%s: got %v, want %v in both orders", name, got, c.want)
 		}
 	}

@@ -29,8 +29,6 @@ const (
 	tagChecked = "checked"
 	// tagKeep has the value of --keep, which a later job takes as its default.
 	tagKeep = "keep"
-	// tagArchives has the number of volumes whose files come from a command.
-	tagArchives = "archives"
 	// tagMismatched has one of the Mismatched volumes.
 	tagMismatched = "mismatched"
 	// tagIncomplete has the id of another snapshot, which lacks files and which the store has not deleted.
@@ -53,8 +51,6 @@ type backup struct {
 	number  uint32
 	space   map[string]int64
 	checked check
-	// archives is the value of tagArchives. Without that tag, each volume counts.
-	archives int
 }
 
 // A listing is the content of a repository.
@@ -123,7 +119,6 @@ func (s snapshot) backup(dataDir string) backup {
 			b.Volumes = append(b.Volumes, path.Base(p))
 		}
 	}
-	b.archives = len(b.Volumes)
 	for _, tag := range s.Tags {
 		name, value, _ := strings.Cut(tag, "=")
 		if _, err := backupspec.ParseKeep(value); name == tagKeep && err == nil {
@@ -138,8 +133,6 @@ func (s snapshot) backup(dataDir string) backup {
 			b.HighIDs = append(b.HighIDs, uint32(number))
 		case name == tagNumber:
 			b.number = uint32(number)
-		case name == tagArchives:
-			b.archives = int(number)
 		}
 		key, digits, _ := strings.Cut(value, ":")
 		switch number, err := strconv.ParseUint(digits, 10, 56); { // sums must not overflow
@@ -150,13 +143,13 @@ func (s snapshot) backup(dataDir string) backup {
 			b.checked = check{key, int(number)}
 		}
 	}
-	b.MayHaveCopies = b.archives > 1
+	b.MayHaveCopies = b.Keep == "" && len(b.Volumes) > 1 // each version that records Keep also compares the archives
 	return b
 }
 
 // tags returns what [snapshot.backup] reads.
 func (b backup) tags() []string {
-	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep, fmt.Sprintf("%s=%d", tagArchives, b.archives)}
+	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep}
 	for _, name := range b.Mismatched {
 		tags = append(tags, tagMismatched+"="+name)
 	}

@@ -56,6 +56,9 @@ type message struct {
 	Path     string    `json:"path"`
 	NodeType string    `json:"type"`
 	Modified time.Time `json:"mtime"`
+	FileSize int64     `json:"size"`
+	// Modifier describes the file at Path in the output of "diff". It contains M if the content differs.
+	Modifier string `json:"modifier"`
 
 	Message, During string
 	Error           struct{ Message string }

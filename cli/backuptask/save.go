@@ -70,7 +70,7 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		return b, err
 	}
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
-	b.Keep, b.archives = backupspec.FormatKeep(r.task.KeepDays), len(r.result.Snapshot.Archives)
+	b.Keep = backupspec.FormatKeep(r.task.KeepDays)
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
 		if slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {
