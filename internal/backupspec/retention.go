@@ -22,19 +22,40 @@ func FormatKeep(days int) string {
 // Only the days in UTC that have a backup count, so a gap or a jump of the clock is one day. For a volume of the latest backup, these
 // are the days with a backup of that volume, so its return to a job does not delete its earlier backups. The last backup of a
 // volume never expires.
+//
+// A backup with the wrong files for a volume never displaces one with the right files. It still stays for the usual time, because
+// it can be the only copy of the data.
 func Expired(backups []Backup, keepDays int) (ids []string) {
 	if keepDays == 0 || len(backups) == 0 {
 		return nil
 	}
+	ofAll := needed(backups, keepDays, func(b Backup) []string { return b.Volumes })
+	ofRight := needed(backups, keepDays, Backup.rightVolumes)
+	for i, b := range slices.Backward(backups) {
+		if !ofAll[i] && !ofRight[i] {
+			ids = append(ids, b.ID)
+		}
+	}
+	return ids
+}
+
+// rightVolumes returns the volumes for which a backup has the files that their owner expects.
+func (b Backup) rightVolumes() []string {
+	return slices.DeleteFunc(slices.Clone(b.Volumes), func(name string) bool { return slices.Contains(b.Mismatched, name) })
+}
+
+// needed reports for each backup whether the retention keeps it, if only the volumes that volumesOf returns count.
+func needed(backups []Backup, keepDays int, volumesOf func(Backup) []string) []bool {
+	stays := make([]bool, len(backups))
 	allDays, daysOf := dayCounter{}, map[string]dayCounter{}
 	for _, volume := range backups[len(backups)-1].Volumes {
 		daysOf[volume] = dayCounter{}
 	}
 	nextDate := map[string]string{} // of the following backup, by volume
-	for _, b := range slices.Backward(backups) {
+	for i, b := range slices.Backward(backups) {
 		date := b.Time.UTC().Format(time.DateOnly)
 		isNeeded := allDays.age(date) <= RecentDays
-		for _, volume := range b.Volumes {
+		for _, volume := range volumesOf(b) {
 			days, isSaved := daysOf[volume]
 			if !isSaved {
 				days = allDays
@@ -44,11 +65,9 @@ func Expired(backups []Backup, keepDays int) (ids []string) {
 			isNeeded = isNeeded || isLast || isDaily || age <= RecentDays
 			nextDate[volume] = date
 		}
-		if !isNeeded {
-			ids = append(ids, b.ID)
-		}
+		stays[i] = isNeeded
 	}
-	return ids
+	return stays
 }
 
 // A dayCounter numbers dates in the order in which it sees them.
