@@ -32,6 +32,7 @@ type container struct {
 	dataDir, tempDir, cgroupDir      string
 	// report is the value of [volumespec.SnapshotVariable].
 	report       string
+	options      backupspec.Options
 	storeTimeout time.Duration
 	diskSpace    func(dir string) (free, total int64, err error)
 }
@@ -48,7 +49,8 @@ func Command(s *iostreams.Streams) *cli.Command {
 			return container{
 				program: backupspec.ResticFile, passwordFile: backupspec.PasswordFile, loginFile: backupspec.LoginFile,
 				dataDir: backupspec.DataDir, tempDir: backupspec.TempDir, cgroupDir: "/sys/fs/cgroup",
-				report: os.Getenv(volumespec.SnapshotVariable), storeTimeout: storeTimeout, diskSpace: diskSpace,
+				report: os.Getenv(volumespec.SnapshotVariable), options: backupspec.ParseOptions(os.Environ()),
+				storeTimeout: storeTimeout, diskSpace: diskSpace,
 			}.main(c.Context, args, s.Out, s.Err)
 		},
 	}

@@ -129,6 +129,12 @@ func (f *fixture) read(name string) string {
 	return string(text)
 }
 
+// chooseKeep changes the retention as "ctl volume backup create --keep" does.
+func (f *fixture) chooseKeep(days int) {
+	f.keepDays = days
+	f.options.KeepRevision++
+}
+
 // mountEmpty replaces all volumes by an empty one.
 func (f *fixture) mountEmpty(name string) {
 	f.must(os.RemoveAll(f.dataDir))

@@ -44,9 +44,23 @@ func TestAVolumeThatReturnsToItsJobKeepsItsEarlierBackup(t *testing.T) {
 func TestABackupRecordsTheRetentionOfItsJob(t *testing.T) {
 	f := newFixture(t)
 	f.save(0, nil)
-	f.keepDays = 365
+	f.chooseKeep(365)
 	f.save(time.Hour, nil)
 	if got := f.do(backupspec.List, "", nil).Backups; got[0].Keep != "all" || got[1].Keep != "365d" {
 		t.Errorf("got %+v, want the retentions all and 365d", got)
 	}
+}
+
+func TestOnlyALaterChoiceShortensTheRecordedRetention(t *testing.T) {
+	f := newFixture(t)
+	f.keepDays, f.options.KeepRevision = 365, 2
+	ids := []string{f.save(0, nil), f.save(day, nil)}
+	f.keepDays, f.options.KeepRevision = 2, 1 // the job of a restored swarm
+	ids = append(ids, f.save(2*day, nil), f.save(3*day, nil))
+	got := f.do(backupspec.List, "", nil).Backups
+	if latest := got[len(got)-1]; len(got) != len(ids) || latest.Keep != "365d" || latest.KeepRevision != 2 {
+		t.Fatalf("got %+v, want %d backups with 365d in revision 2", got, len(ids))
+	}
+	f.options.KeepRevision = 3
+	f.wantListed(ids[2], ids[3], f.save(4*day, nil))
 }

@@ -27,8 +27,9 @@ const (
 	tagSpace = "space"
 	// tagChecked has DAY:PART of the last check that has passed.
 	tagChecked = "checked"
-	// tagKeep has the value of --keep, which a later job takes as its default.
-	tagKeep = "keep"
+	// tagKeep has the value of --keep, and tagKeepRevision its revision. Later runs and jobs do not keep less by themselves.
+	tagKeep         = "keep"
+	tagKeepRevision = "keep-revision"
 	// tagMismatched has one of the Mismatched volumes.
 	tagMismatched = "mismatched"
 	// tagIncomplete has the id of another snapshot, which lacks files and which the store has not deleted.
@@ -131,6 +132,8 @@ func (s snapshot) backup(dataDir string) backup {
 		case err != nil:
 		case name == tagHighID:
 			b.HighIDs = append(b.HighIDs, uint32(number))
+		case name == tagKeepRevision:
+			b.KeepRevision = uint32(number)
 		case name == tagNumber:
 			b.number = uint32(number)
 		}
@@ -149,7 +152,7 @@ func (s snapshot) backup(dataDir string) backup {
 
 // tags returns what [snapshot.backup] reads.
 func (b backup) tags() []string {
-	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep}
+	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep, fmt.Sprintf("%s=%d", tagKeepRevision, b.KeepRevision)}
 	for _, name := range b.Mismatched {
 		tags = append(tags, tagMismatched+"="+name)
 	}

@@ -180,11 +180,11 @@ func TestAnAppendOnlyStoreNeedsKeepAll(t *testing.T) {
 	f := newFixture(t)
 	f.appendOnly.Store(true)
 	f.wantListed(f.save(0, nil), f.save(60*day, nil))
-	f.keepDays = 90
+	f.chooseKeep(90)
 	f.do(backupspec.Init, "", errAppendOnly)
 	f.save(61*day, errAppendOnly)
 	f.on("DELETE /snapshots/00000000", status(404)) // as in other kinds of stores, only a real deletion shows it
-	f.keepDays = 2
+	f.chooseKeep(2)
 	f.save(100*day, errAppendOnly)
 }
 

@@ -33,6 +33,13 @@ func (r *run) save(ctx context.Context, found listing) error {
 		return err
 	}
 	previous := found.latest()
+	keep := backupspec.Retention{Days: r.task.KeepDays, Revision: r.options.KeepRevision}.After(previous.Backup)
+	next.Keep, next.KeepRevision = backupspec.FormatKeep(keep.Days), keep.Revision
+	if keep.Days != r.task.KeepDays {
+		r.progress.warn(fmt.Errorf(`the job has --keep %s, but this run uses %s, which the latest backup records; to choose one, give --keep to "ctl volume backup create"`,
+			backupspec.FormatKeep(r.task.KeepDays), next.Keep))
+		r.task.KeepDays = keep.Days
+	}
 	next.number = max(previous.number, previous.number+1) // a false backup can have the highest number
 	next.checked, err = r.checkDaily(ctx, previous, next.Time)
 	if errors.Is(err, errUnreachable) {
@@ -70,7 +77,6 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		return b, err
 	}
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
-	b.Keep = backupspec.FormatKeep(r.task.KeepDays)
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
 		if slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {

@@ -63,8 +63,9 @@ type Backup struct {
 	Size int64 `json:"size"`
 	// HighIDs are those of [volumespec.SnapshotReport].
 	HighIDs []uint32 `json:"high_ids,omitempty"`
-	// Keep is the value of --keep of the run that has saved the backup. Version 0.3.0 does not record it.
-	Keep string `json:"keep,omitempty"`
+	// Keep and KeepRevision are the [Retention] of the run that has saved the backup. Version 0.3.0 does not record them.
+	Keep         string `json:"keep,omitempty"`
+	KeepRevision uint32 `json:"keep_revision,omitempty"`
 	// Mismatched has the volumes in whose place the backup has other files, because a command has printed the wrong archive.
 	Mismatched []string `json:"mismatched,omitempty"`
 	// MayHaveCopies is true if one volume can have the files of another. A List with the id of the backup finds that out.

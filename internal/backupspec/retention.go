@@ -17,6 +17,29 @@ func FormatKeep(days int) string {
 	return fmt.Sprintf("%dd", days)
 }
 
+// A Retention is a value of --keep, with the [Options.KeepRevision] that tells which of two values a user has chosen later.
+type Retention struct {
+	Days     int
+	Revision uint32
+}
+
+// After returns the retention that a job with r applies and records when latest is the latest backup. Only a later revision can
+// shorten what that backup records, because the job can be outdated, for example in a swarm that was restored from a backup.
+func (r Retention) After(latest Backup) Retention {
+	recorded, err := ParseKeep(latest.Keep)
+	if err != nil || r.Revision > latest.KeepRevision {
+		return r
+	}
+	if !KeepsAtLeast(r.Days, recorded) {
+		r.Days = recorded
+	}
+	r.Revision = latest.KeepRevision
+	return r
+}
+
+// KeepsAtLeast reports whether a retention of a days keeps each backup that one of b days keeps.
+func KeepsAtLeast(a, b int) bool { return a == 0 || b != 0 && a >= b }
+
 // Expired returns the ids of the backups that are too old for [Task.KeepDays], the newest first. backups has the oldest one first.
 //
 // Only the days in UTC that have a backup count, so a gap or a jump of the clock is one day. For a volume of the latest backup, these

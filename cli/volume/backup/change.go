@@ -55,7 +55,9 @@ func (r *repository) change(job *controlv1.ServiceView, p policy, now time.Time)
 	if p.keepDays != nil {
 		task.KeepDays = *p.keepDays
 	}
-	t.Container.Args = task.Args()
+	options := backupspec.OptionsOf(t)
+	options.KeepRevision = max(options.KeepRevision, p.keepRevision)
+	t.Container.Args, t.Container.Env = task.Args(), options.Apply(t.GetContainer().GetEnv())
 	if p.cron != "" && p.cron != spec.GetSchedule().GetCron() {
 		spec.Schedule = withCron(spec.GetSchedule(), p.cron, now)
 	}

@@ -90,27 +90,24 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 		return p, err
 	}
 	old, open := backupspec.TaskOf(r.scheduledJob().GetTemplate()), backupspec.Task{Action: backupspec.Init, Repository: r.location}
-	isDecided := p.keepDays != nil || old.Repository == r.location
-	if isDecided {
-		open.KeepDays = backupspec.TaskOf(job.GetTemplate()).KeepDays
+	if p.keepDays != nil {
+		open.KeepDays = *p.keepDays
 	}
 	found, err := r.runTask(ctx, r.name+backupspec.JobSuffix+"-init", open, node) // two at once would damage a new repository
 	if err != nil {
 		return p, r.explainForeignLogin(ctx, err)
 	}
-	keep, chosen := chooseRetention(p.keepDays, old, r.location, found.Backups), p
-	if !isDecided {
-		chosen.keepDays, open.KeepDays = &keep.days, keep.days
-		if open.TestsDeletion() { // the first task could not know that the job deletes backups
-			if _, err := r.list(ctx, open, node); err != nil {
-				return p, err
-			}
-		}
-	}
+	chosen, note := r.withRetention(p, found.Backups)
 	if job, err = r.planJob(chosen); err != nil {
 		return p, err
 	}
-	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), found, keep.note)
+	open.KeepDays = backupspec.TaskOf(job.GetTemplate()).KeepDays
+	if p.keepDays == nil && old.Repository != r.location && open.TestsDeletion() { // the first task could not know that the job deletes backups
+		if _, err := r.list(ctx, open, node); err != nil {
+			return p, err
+		}
+	}
+	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), found, note)
 }
 
 // confirmRun says what the first run of a job does to the backups that were found, and asks where that can be a mistake. A job asks
@@ -132,7 +129,7 @@ func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv
 		s.Info("%s", note)
 	}
 	deletion := describeDeletion(job, found.Backups, s.Now())
-	if !isNewHere && keepsAtLeast(days, old.KeepDays) { // the job would delete these backups anyway
+	if !isNewHere && backupspec.KeepsAtLeast(days, appliedDays(oldJob, found.Backups)) { // the job would delete these backups anyway
 		deletion = ""
 	}
 	if deletion != "" {

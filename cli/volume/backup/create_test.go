@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/sealed"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const location = "s3:host/db"
@@ -162,8 +163,46 @@ func TestNoDefaultShortensTheRetentionOfARepository(t *testing.T) {
 		"moved with all":            {old: moved(0), backups: dailyBackups(2, "7d"), want: "all"},
 		"moved to no record":        {old: moved(7), backups: dailyBackups(2, ""), want: "all", hasNote: true},
 	} {
-		if got := chooseRetention(tt.flag, tt.old, location, tt.backups); backupspec.FormatKeep(got.days) != tt.want || (got.note != "") != tt.hasNote {
+		var job *modelv1.TaskTemplate
+		if tt.old.Action = backupspec.Save; tt.old.Repository != "" {
+			job = templateLike(nil)
+			job.Container.Args = tt.old.Args()
+		}
+		if got := chooseRetention(tt.flag, job, location, tt.backups); backupspec.FormatKeep(got.days) != tt.want || (got.note != "") != tt.hasNote {
 			t.Errorf("%s: got %+v, want %s, with a note: %v", name, got, tt.want, tt.hasNote)
+		}
+	}
+}
+
+func TestOnlyTheFlagLetsAnOutdatedJobDeleteMore(t *testing.T) {
+	t.Parallel()
+	backups := dailyBackups(100, "365d")
+	backups[99].KeepRevision = 4
+	for _, tt := range []struct {
+		line     string
+		revision uint32 // of the job, which has --keep 90d
+		want     int
+		says     string
+	}{
+		{"db", 3, 365, "takes --keep 365d"},
+		{"db", 5, 90, ""},
+		{"--keep 90d db", 3, 90, "deletes 10 of 100"},
+	} {
+		var out strings.Builder
+		s, old := iostreams.Streams{Err: &out, Now: func() time.Time { return noon }}, storedJob(t, byNone)
+		old.Template.Container.Env = backupspec.Options{KeepRevision: tt.revision}.Apply([]string{"TZ=UTC"})
+		r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{old}, api: conn.New(s.WithDefaults(), nil)}
+		c := commandLine(t, create(nil), tt.line)
+		p, _ := parsePolicy(c)
+		p, note := r.withRetention(p, backups)
+		planned, _ := r.planJob(p)
+		job := planned.GetTemplate()
+		if days, applied := backupspec.TaskOf(job).KeepDays, appliedDays(job, backups); days != tt.want || applied != tt.want || job.GetContainer().GetEnv()[0] != "TZ=UTC" {
+			t.Errorf("%+v: got a job that applies %d days: %v", tt, applied, job)
+		}
+		err := r.confirmRun(t.Context(), c, job, backupspec.Result{Version: backupspec.ResultVersion, Backups: backups}, note)
+		if err != nil || !strings.Contains(out.String(), tt.says) || tt.says == "" && out.Len() > 0 {
+			t.Errorf("%+v: got %q, %v", tt, &out, err)
 		}
 	}
 }

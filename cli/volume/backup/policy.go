@@ -23,6 +23,8 @@ type policy struct {
 	maxPause time.Duration
 	cron     string
 	keepDays *int
+	// keepRevision is set if keepDays comes from --keep. It lets the job shorten the retention that the backups record.
+	keepRevision uint32
 }
 
 func policyFlags() []cli.Flag {

@@ -21,30 +21,59 @@ type retention struct {
 	note string
 }
 
-// chooseRetention returns the retention of a job whose repository has the backups. flag is the value of --keep, or nil. old is the task of
-// the job before the command, or the zero value. Without the flag, the result deletes no backup that its own job would have kept.
-func chooseRetention(flag *int, old backupspec.Task, location string, backups []backupspec.Backup) retention {
+// chooseRetention returns the retention of a job whose repository has the backups. flag is the value of --keep, or nil. job is the template
+// of the job before the command, or nil. Without the flag, the result deletes no backup that its own job would have kept.
+func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, backups []backupspec.Backup) retention {
+	old := backupspec.TaskOf(job)
 	isNew := old.Repository == ""
 	switch {
 	case flag != nil:
 		return retention{days: *flag}
 	case isNew && len(backups) == 0:
 		return retention{days: defaultKeepDays}
-	case len(backups) == 0, old.Repository == location:
+	case len(backups) == 0:
 		return retention{days: old.KeepDays}
 	}
-	recorded, err := backupspec.ParseKeep(backups[len(backups)-1].Keep)
+	days, err := backupspec.ParseKeep(latestOf(backups).Keep)
 	switch {
+	case old.Repository == location:
+		days = appliedDays(job, backups)
 	case err != nil:
 		return retention{note: "The job keeps all backups, because the latest one does not tell how long they were kept. To delete old ones, give --keep."}
-	case !isNew && keepsAtLeast(old.KeepDays, recorded):
-		return retention{days: old.KeepDays}
+	case !isNew && backupspec.KeepsAtLeast(old.KeepDays, days):
+		days = old.KeepDays
 	}
-	return retention{recorded, fmt.Sprintf("The job takes --keep %s from the latest backup.", backupspec.FormatKeep(recorded))}
+	if !isNew && days == old.KeepDays {
+		return retention{days: days}
+	}
+	return retention{days, fmt.Sprintf("The job takes --keep %s from the latest backup.", backupspec.FormatKeep(days))}
 }
 
-// keepsAtLeast reports whether the retention a keeps each backup that b keeps.
-func keepsAtLeast(a, b int) bool { return a == 0 || b != 0 && a >= b }
+// appliedDays returns the retention that the next run of a job applies to the backups of its repository.
+func appliedDays(job *modelv1.TaskTemplate, backups []backupspec.Backup) int {
+	own := backupspec.Retention{Days: backupspec.TaskOf(job).KeepDays, Revision: backupspec.OptionsOf(job).KeepRevision}
+	return own.After(latestOf(backups)).Days
+}
+
+// latestOf returns the latest backup, or the zero value.
+func latestOf(backups []backupspec.Backup) backupspec.Backup {
+	if len(backups) == 0 {
+		return backupspec.Backup{}
+	}
+	return backups[len(backups)-1]
+}
+
+// withRetention returns p with what the backups in the repository mean for the retention of the job, and a note for the user, or "".
+func (r *repository) withRetention(p policy, backups []backupspec.Backup) (chosen policy, note string) {
+	job := r.scheduledJob().GetTemplate()
+	keep := chooseRetention(p.keepDays, job, r.location, backups)
+	if p.keepDays != nil {
+		p.keepRevision = max(backupspec.OptionsOf(job).KeepRevision, latestOf(backups).KeepRevision) + 1
+	} else if job == nil || keep.days != backupspec.TaskOf(job).KeepDays {
+		p.keepDays = &keep.days
+	}
+	return p, keep.note
+}
 
 // describeDeletion says which backups the next run of a job deletes, or returns "".
 func describeDeletion(job *modelv1.TaskTemplate, backups []backupspec.Backup, now time.Time) string {
