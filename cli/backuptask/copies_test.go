@@ -21,6 +21,18 @@ func TestAnArchiveThatIsNotItsVolumeFailsTheRunAndDeletesNothing(t *testing.T) {
 	}
 }
 
+func TestAnAcceptedDumpSucceedsAndExpiresButStaysMarked(t *testing.T) {
+	f := newFixture(t)
+	f.keepDays, f.mismatched = 2, []string{f.dataDir + "/db"}
+	f.options = backupspec.ParseOptions(backupspec.Options{Accepted: []string{"other", "db"}}.Apply(nil))
+	for d := range 4 {
+		f.save(time.Duration(d)*day, nil)
+	}
+	if got := f.do(backupspec.List, "", nil).Backups; len(got) != 3 || !slices.Equal(got[2].Mismatched, []string{"db"}) {
+		t.Errorf("got %+v, want 3 backups that mark db", got)
+	}
+}
+
 func TestAListFindsTheCopiesInABackupWithoutTags(t *testing.T) {
 	f := newFixture(t)
 	volume := func(name string, age time.Duration, files ...string) {

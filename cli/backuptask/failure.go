@@ -30,7 +30,7 @@ var (
 	errStoreFull    = &failure{"the store is full", "make room at the store, or keep fewer backups with --keep"}
 	errDiskFull     = &failure{"the disk of the node is too full", `make room, for example with "ctl image prune" on the node, and repeat the command`}
 	errUnreadable   = &failure{"a file is unreadable, so this run has no backup", "check the owner of the file, and the disk of the node"}
-	errMismatch     = &failure{"the archive of --command does not have the files of its volume", `the paths must be relative to the volume, as with "tar -C /data -c ."; change the command, or run: ctl volume backup create --snapshot freeze VOLUME`}
+	errMismatch     = &failure{"the archive of --command does not have the files of its volume", `the paths must be relative to the volume, as with "tar -C /data -c ."; change the command or use --snapshot freeze; if the archive is meant to be a dump, run: ctl volume backup create --accept-mismatch VOLUME`}
 	errDevices      = &failure{"the volumes have too many device files", "delete them, or leave them out with --snapshot command"}
 	errKilled       = &failure{"restic was killed, probably for lack of memory", `raise the limit of the job with "ctl service update --limit-memory"`}
 	errStopped      = &failure{"the task was stopped before its end", "run it again; if it has reached the deadline of its job, raise that"}

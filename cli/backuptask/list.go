@@ -32,6 +32,8 @@ const (
 	tagKeepRevision = "keep-revision"
 	// tagMismatched has one of the Mismatched volumes.
 	tagMismatched = "mismatched"
+	// tagAccepted has one of the Accepted volumes.
+	tagAccepted = "accepted"
 	// tagIncomplete has the id of another snapshot, which lacks files and which the store has not deleted.
 	tagIncomplete = "incomplete"
 )
@@ -128,6 +130,9 @@ func (s snapshot) backup(dataDir string) backup {
 		if name == tagMismatched && slices.Contains(b.Volumes, value) {
 			b.Mismatched = append(b.Mismatched, value)
 		}
+		if name == tagAccepted && slices.Contains(b.Volumes, value) {
+			b.Accepted = append(b.Accepted, value)
+		}
 		switch number, err := strconv.ParseUint(value, 10, 32); {
 		case err != nil:
 		case name == tagHighID:
@@ -155,6 +160,9 @@ func (b backup) tags() []string {
 	tags := []string{fmt.Sprintf("%s=%d", tagNumber, b.number), tagKeep + "=" + b.Keep, fmt.Sprintf("%s=%d", tagKeepRevision, b.KeepRevision)}
 	for _, name := range b.Mismatched {
 		tags = append(tags, tagMismatched+"="+name)
+	}
+	for _, name := range b.Accepted {
+		tags = append(tags, tagAccepted+"="+name)
 	}
 	for _, id := range b.HighIDs {
 		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, id))

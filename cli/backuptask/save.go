@@ -56,8 +56,8 @@ func (r *run) save(ctx context.Context, found listing) error {
 		return err
 	}
 	r.result.Backups = []backupspec.Backup{next.Backup}
-	if fault == nil && len(next.Mismatched) > 0 {
-		fault = errMismatch.with(strings.Join(next.Mismatched, ", "))
+	if wrong := next.WrongVolumes(); fault == nil && len(wrong) > 0 {
+		fault = errMismatch.with(strings.Join(wrong, ", "))
 	}
 	if fault == nil {
 		fault = r.prune(ctx, expired(append(found.backups, next), r.task.KeepDays))
@@ -81,6 +81,9 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 	for _, name := range b.Volumes {
 		if slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {
 			b.Mismatched = append(b.Mismatched, name)
+			if slices.Contains(r.options.Accepted, name) {
+				b.Accepted = append(b.Accepted, name)
+			}
 		}
 		err := eachFile(ctx, filepath.Join(r.dataDir, name), func(f file) error {
 			b.Size += f.size

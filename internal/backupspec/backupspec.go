@@ -9,6 +9,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
@@ -68,8 +69,17 @@ type Backup struct {
 	KeepRevision uint32 `json:"keep_revision,omitempty"`
 	// Mismatched has the volumes in whose place the backup has other files, because a command has printed the wrong archive.
 	Mismatched []string `json:"mismatched,omitempty"`
+	// Accepted has those of the Mismatched volumes that were in [Options.Accepted].
+	Accepted []string `json:"accepted,omitempty"`
 	// MayHaveCopies is true if one volume can have the files of another. A List with the id of the backup finds that out.
 	MayHaveCopies bool `json:"may_have_copies,omitempty"`
+}
+
+// WrongVolumes returns the Mismatched volumes that the owner of the job has not accepted.
+func (b Backup) WrongVolumes() []string { return without(b.Mismatched, b.Accepted) }
+
+func without(names, unwanted []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(unwanted, name) })
 }
 
 // ResultVersion is the [Result.Version] of the tasks of this program.

@@ -12,6 +12,7 @@ import (
 // The environment variables that hold the [Options].
 const (
 	keepRevisionVariable = "SKEP_BACKUP_KEEP_REVISION"
+	acceptedVariable     = "SKEP_BACKUP_ACCEPT_MISMATCH"
 )
 
 // Options are the settings of a job that version 0.3.0 does not know. They are environment variables, because that version refuses
@@ -19,6 +20,8 @@ const (
 type Options struct {
 	// KeepRevision grows each time that a user gives --keep. See [Retention].
 	KeepRevision uint32
+	// Accepted has the volumes whose command is meant to print other files than those of the volume, such as a dump.
+	Accepted []string
 }
 
 // ParseOptions reads the options from an environment. An invalid value counts as not set, which never deletes more backups.
@@ -27,6 +30,9 @@ func ParseOptions(env []string) (o Options) {
 		name, value, _ := strings.Cut(variable, "=")
 		if number, err := strconv.ParseUint(value, 10, 32); name == keepRevisionVariable && err == nil {
 			o.KeepRevision = uint32(number)
+		}
+		if name == acceptedVariable && value != "" {
+			o.Accepted = strings.Split(value, ",")
 		}
 	}
 	return o
@@ -39,10 +45,13 @@ func OptionsOf(t *modelv1.TaskTemplate) Options { return ParseOptions(t.GetConta
 func (o Options) Apply(env []string) []string {
 	env = slices.DeleteFunc(slices.Clone(env), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
-		return name == keepRevisionVariable
+		return name == keepRevisionVariable || name == acceptedVariable
 	})
 	if o.KeepRevision != 0 {
 		env = append(env, fmt.Sprintf("%s=%d", keepRevisionVariable, o.KeepRevision))
+	}
+	if len(o.Accepted) > 0 {
+		env = append(env, acceptedVariable+"="+strings.Join(o.Accepted, ","))
 	}
 	return env
 }

@@ -53,18 +53,13 @@ func Expired(backups []Backup, keepDays int) (ids []string) {
 		return nil
 	}
 	ofAll := needed(backups, keepDays, func(b Backup) []string { return b.Volumes })
-	ofRight := needed(backups, keepDays, Backup.rightVolumes)
+	ofRight := needed(backups, keepDays, func(b Backup) []string { return without(b.Volumes, b.WrongVolumes()) })
 	for i, b := range slices.Backward(backups) {
 		if !ofAll[i] && !ofRight[i] {
 			ids = append(ids, b.ID)
 		}
 	}
 	return ids
-}
-
-// rightVolumes returns the volumes for which a backup has the files that their owner expects.
-func (b Backup) rightVolumes() []string {
-	return slices.DeleteFunc(slices.Clone(b.Volumes), func(name string) bool { return slices.Contains(b.Mismatched, name) })
 }
 
 // needed reports for each backup whether the retention keeps it, if only the volumes that volumesOf returns count.

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -97,6 +98,9 @@ func changeVolumes(t *modelv1.TaskTemplate, p policy) error {
 			m.ReadOnly, t.Container.Mounts = true, append(t.Container.Mounts, m)
 		}
 		wanted := cmp.Or(p.snapshot, m.GetVolumeSnapshot(), &modelv1.VolumeSnapshot{Method: volumespec.SnapshotFreeze})
+		if err := changeAcceptance(t, m, wanted, p.acceptMismatch); err != nil {
+			return err
+		}
 		if isFreeze(wanted) && isFreeze(m.GetVolumeSnapshot()) {
 			continue
 		}
@@ -119,6 +123,32 @@ func changeVolumes(t *modelv1.TaskTemplate, p policy) error {
 		s.MaxPause = int64(p.maxPause)
 	}
 	return nil
+}
+
+// changeAcceptance stores the value of --accept-mismatch for the volume of m, which is about to get the snapshot wanted.
+// Without the flag, an earlier acceptance lasts only as long as the command for which it was given.
+func changeAcceptance(t *modelv1.TaskTemplate, m *modelv1.Mount, wanted *modelv1.VolumeSnapshot, flag *bool) error {
+	accepts := isAccepted(t, m) && proto.Equal(wanted, m.GetVolumeSnapshot())
+	if flag != nil {
+		if accepts = *flag; accepts && wanted.GetMethod() != volumespec.SnapshotCommand {
+			return iostreams.WithHint(iostreams.UsageError("--accept-mismatch applies only to --snapshot command, and volume %s has another method", m.GetSource()),
+				"name only the volumes whose command prints a dump")
+		}
+	}
+	options, name := backupspec.OptionsOf(t), path.Base(m.GetTarget())
+	switch {
+	case !accepts:
+		options.Accepted = slices.DeleteFunc(options.Accepted, func(other string) bool { return other == name })
+	case !isAccepted(t, m):
+		options.Accepted = append(options.Accepted, name)
+	}
+	t.Container.Env = options.Apply(t.GetContainer().GetEnv())
+	return nil
+}
+
+// isAccepted reports whether a job accepts an archive that does not match the volume of m.
+func isAccepted(t *modelv1.TaskTemplate, m *modelv1.Mount) bool {
+	return slices.Contains(backupspec.OptionsOf(t).Accepted, path.Base(m.GetTarget()))
 }
 
 func isFreeze(s *modelv1.VolumeSnapshot) bool { return s.GetMethod() == volumespec.SnapshotFreeze }
@@ -192,6 +222,11 @@ func settingsOf(job *controlv1.ServiceView) []setting {
 			words = append(words, shell.Quote(word))
 		}
 		settings = append(settings, setting{"snapshot of " + name, strings.Join(words, " ")})
+		accepted := unset
+		if isAccepted(t, mountOf(t, name)) {
+			accepted = "yes"
+		}
+		settings = append(settings, setting{"accept-mismatch of " + name, accepted})
 	}
 	return settings
 }

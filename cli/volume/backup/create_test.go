@@ -74,6 +74,8 @@ func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		{byFreeze, "--snapshot none uploads", "snapshot of uploads: none (was not set)"},
 		{byFreeze, "--command dump sql", "snapshot of sql: command /bin/sh -c dump (was not set)"},
 		{byFreeze, "--snapshot freeze db", ""},
+		{byCommand, "--accept-mismatch db", "accept-mismatch of db: yes (was not set)"},
+		{byCommand, "--accept-mismatch db uploads", "volume uploads has another method"},
 		{byFreeze, "--max-pause 30s uploads", "max-pause: 30s (was 20s); snapshot of uploads: freeze (was not set)"},
 		{byCommand + mount("uploads", `method: METHOD_COMMAND command: "dump"`), "--snapshot freeze uploads", "max-pause: 5s (was not set); snapshot of uploads: freeze (was command dump)"},
 		{byCommand + mount("uploads", `method: METHOD_FREEZE`), "--max-pause 9s db uploads", "max-pause: 9s (was 5s)"},
@@ -103,6 +105,22 @@ func TestARepeatedCreateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		if tt.want == "" && !proto.Equal(before, after) {
 			t.Errorf("%s: got %v, want the same job as before: %v", tt.line, after, before)
 		}
+	}
+}
+
+func TestAnAcceptedMismatchEndsWithItsCommand(t *testing.T) {
+	t.Parallel()
+	job, err := changed(t, storedJob(t, byNone), "--command dump --accept-mismatch db")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line, want := range map[string]string{
+		"db": "[db]", "--command dump db": "[db]", "--command other sql": "[db]", "--command other --accept-mismatch db": "[db]",
+		"--command other --accept-mismatch sql": "[db sql]",
+		"--command other db":                    "[]", "--snapshot freeze db": "[]", "--accept-mismatch=false db": "[]",
+	} {
+		after, err := changed(t, job, line)
+		expect(t, line, fmt.Sprint(backupspec.OptionsOf(after.GetTemplate()).Accepted), err, want)
 	}
 }
 

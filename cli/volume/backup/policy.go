@@ -19,6 +19,8 @@ type policy struct {
 	volumes []string
 	// snapshot is the method of these volumes, and of no other one.
 	snapshot *modelv1.VolumeSnapshot
+	// acceptMismatch says whether the commands of these volumes may print other files than those of their volume.
+	acceptMismatch *bool
 	// maxPause applies to all volumes of the job with the method freeze, because they share one pause.
 	maxPause time.Duration
 	cron     string
@@ -37,6 +39,7 @@ func policyFlags() []cli.Flag {
 		&cli.StringFlag{Name: "snapshot", DefaultText: "freeze", Usage: "get consistent files of the named volumes by `METHOD`: freeze, command, or none for files that never change"},
 		&cli.DurationFlag{Name: "max-pause", Value: volumespec.DefaultMaxPause, Usage: "fail a run that would freeze the containers for more than `DURATION`"},
 		&cli.StringFlag{Name: "command", Usage: "save the tar archive that the shell `COMMAND` prints in the container with the volume"},
+		&cli.BoolFlag{Name: "accept-mismatch", Usage: "let runs succeed although the command of the named volumes prints other files, such as a dump"},
 	}
 }
 
@@ -60,6 +63,9 @@ func parsePolicy(c *cli.Context) (p policy, err error) {
 		if p.snapshot, err = parseSnapshot(c); err != nil {
 			return p, err
 		}
+	}
+	if c.IsSet("accept-mismatch") {
+		p.acceptMismatch = new(c.Bool("accept-mismatch"))
 	}
 	if c.IsSet("max-pause") {
 		switch p.maxPause = c.Duration("max-pause"); {
