@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -113,6 +114,13 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 // confirmRun says what the first run of a job does to the backups that were found, and asks where that can be a mistake. A job asks
 // before it adds to the backups of another: in a new swarm, an empty database would become the latest backup.
 func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, found backupspec.Result, note string) error {
+	for _, name := range volumesOf(job) {
+		m := mountOf(job, name)
+		if found.Version == 0 && m.GetVolumeSnapshot().GetMethod() == volumespec.SnapshotCommand && !isAccepted(job, m) {
+			r.api.Streams().Warn(fmt.Sprintf("the node of volume %s has an older version, which cannot tell whether the command prints the right files; "+
+				"check them with: ctl volume restore --name %s --as NAME %[1]s", name, r.name))
+		}
+	}
 	if len(found.Backups) == 0 {
 		return nil
 	}

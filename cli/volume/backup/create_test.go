@@ -272,3 +272,19 @@ func TestAVolumeReturnsToItsJobOnlyOnANodeThatKeepsItsBackups(t *testing.T) {
 		expect(t, tt.line, "ok", err, tt.want)
 	}
 }
+
+func TestCreateWarnsIfTheNodeDoesNotCompareTheArchive(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		mounts  string
+		version int
+		warns   bool
+	}{{byCommand, 0, true}, {byCommand, backupspec.ResultVersion, false}, {byFreeze, 0, false}} {
+		var out strings.Builder
+		r := repository{name: "db", location: location, api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), "db"), storedJob(t, tt.mounts).GetTemplate(), backupspec.Result{Version: tt.version}, "")
+		if err != nil || strings.Contains(out.String(), "older version") != tt.warns {
+			t.Errorf("%+v: got %q, %v", tt, &out, err)
+		}
+	}
+}
