@@ -106,7 +106,6 @@ func (r *snapshotRun) reportArchive(s volumeSnapshot, target string) error {
 	if err != nil {
 		return fmt.Errorf("compare the archive with the volume: %w", err)
 	}
-	r.report.Archives = append(r.report.Archives, target)
 	if !resembles {
 		r.report.Mismatched = append(r.report.Mismatched, target)
 	}

@@ -47,8 +47,6 @@ type SnapshotReport struct {
 	Space int64 `json:"space"`
 	// HighIDs are the users and groups above 65535 that the files name. A container with private users must map them.
 	HighIDs []uint32 `json:"high_ids,omitempty"`
-	// Archives has the targets of the mounts whose snapshots come from a command. Mismatched has those of them that do not share
-	// a file with their volume.
-	Archives   []string `json:"archives,omitempty"`
+	// Mismatched has the targets of the mounts whose snapshots come from a command, and do not share a file with their volume.
 	Mismatched []string `json:"mismatched,omitempty"`
 }
