@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,7 +17,8 @@ const lostAndFound = "lost+found"
 
 // Resembles reports whether the files in the directory snapshot can be those of the directory volume. That is so if a file has the same
 // path in both, or if the volume does not have any file. A file is any entry other than a directory.
-// Directories do not count, because names such as tmp are everywhere. Contents do not count, because a database writes other bytes into its copy.
+// Directories and hidden files do not count, because names such as tmp and .gitkeep are everywhere.
+// Contents do not count, because a database writes other bytes into its copy.
 func Resembles(snapshot, volume string) (bool, error) {
 	copied, err := os.Open(snapshot)
 	if err != nil {
@@ -75,14 +77,14 @@ func hasFile(dir *os.File, depth int) (bool, error) {
 	return found, err
 }
 
-// openIfDir opens an entry if it is a directory. If the entry does not exist, all results are zero.
+// openIfDir opens an entry if it is a directory. If the entry does not exist or is a hidden file, all results are zero.
 func openIfDir(e entry) (dir *os.File, isFile bool, err error) {
 	dir, err = e.open(unix.O_RDONLY | unix.O_DIRECTORY)
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return nil, false, nil
 	case isNoDirectory(err):
-		return nil, true, nil
+		return nil, !strings.HasPrefix(e.name, "."), nil
 	case err != nil:
 		return nil, false, atFile(e.name, err)
 	}

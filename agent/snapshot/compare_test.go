@@ -16,6 +16,8 @@ func TestASnapshotResemblesAVolumeWithWhichItSharesAFile(t *testing.T) {
 		"a file named like the top": {"touch data", "mkdir data; touch data/data", false},
 		"only empty directories":    {"mkdir -p a/b c", "touch dump.rdb", true},
 		"a pipe is not opened":      {"mkfifo p", "touch p", true},
+		"a shared hidden file":      {"touch .gitkeep photo", "touch .gitkeep table", false},
+		"a hidden directory":        {"mkdir .db; touch .db/a pid", "mkdir .db; touch .db/a", true},
 		"an empty disk":             {"mkdir lost+found", "touch dump.rdb", true},
 		"one match among many":      {"touch 999", "touch $(seq 999)", true},
 		"the mount point on top":    {"touch dump.rdb", "mkdir data; touch data/dump.rdb", false},

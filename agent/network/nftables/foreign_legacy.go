@@ -76,7 +76,7 @@ func (f legacyFirewall) tableInfo() (info legacyTableInfo) {
 	if err != nil {
 		return info
 	}
-	defer unix.Close(socket)
+	defer func() { _ = unix.Close(socket) }()
 	size := uint32(unsafe.Sizeof(info))
 	_, _, _ = unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(socket), uintptr(f.level), getInfo,
 		uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)

@@ -149,7 +149,15 @@ func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv
 		}
 	}
 	if !isNewHere {
-		return nil
+		joining := joiningWithBackups(oldJob, job, found.Backups)
+		if len(joining) == 0 {
+			return nil
+		}
+		s.Warn(fmt.Sprintf("the repository has earlier backups of %s; if that data is lost, get it back first with: ctl volume restore --name %s %s",
+			strings.Join(joining, ", "), r.name, strings.Join(joining, " ")))
+		if s.Console == nil { // scripts for earlier versions add a volume without --force
+			return nil
+		}
 	}
 	return confirm(ctx, c, r.api, "Save the present data as the latest backup?", `to get that backup first, use "ctl volume restore" with the same --repository, --login and --key-file; --force confirms`)
 }
@@ -205,6 +213,12 @@ func (r *repository) store(ctx context.Context, p policy) error {
 			return err
 		}
 		s.Warnings(warnings)
+		s.Info("Created job %s:", nameOf(job))
+		for _, setting := range settingsOf(job) {
+			if setting.value != unset {
+				s.Info("  %s: %s", setting.name, setting.value)
+			}
+		}
 		return r.startRun(ctx, nameOf(job), func(*controlv1.ServiceView) error { return nil })
 	}
 	var changes []string

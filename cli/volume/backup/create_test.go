@@ -2,6 +2,7 @@ package backup
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -229,7 +230,7 @@ type terminal struct{ iostreams.Console }
 
 func TestAShorterKeepCountsItsDeletionsAndAsksOnlyOnATerminal(t *testing.T) {
 	t.Parallel()
-	const counts = "ctl: With --keep 30d, this run deletes 70 of 100 backups, the oldest of 2025-11-21.\n"
+	const counts = "ctl: With --keep 30d, this run deletes 70 of 100 backups of db, the oldest of 2025-11-21.\n"
 	const asks = counts + "ctl: Delete these backups? [y/N]\n"
 	for _, tt := range []struct {
 		line      string
@@ -261,7 +262,7 @@ func TestAShorterKeepCountsItsDeletionsAndAsksOnlyOnATerminal(t *testing.T) {
 func TestAVolumeReturnsToItsJobOnlyOnANodeThatKeepsItsBackups(t *testing.T) {
 	t.Parallel()
 	backups := append([]backupspec.Backup{{ID: "a", Time: noon.AddDate(-1, 0, 0), Volumes: []string{"db", "uploads"}}}, dailyBackups(90, "")...)
-	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(iostreams.Streams{}.WithDefaults(), nil)}
+	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(iostreams.Streams{Err: io.Discard}.WithDefaults(), nil)}
 	for _, tt := range []struct {
 		line    string
 		version int
@@ -285,6 +286,32 @@ func TestCreateWarnsIfTheNodeDoesNotCompareTheArchive(t *testing.T) {
 		err := r.confirmRun(t.Context(), commandLine(t, create(nil), "db"), storedJob(t, tt.mounts).GetTemplate(), backupspec.Result{Version: tt.version}, "")
 		if err != nil || strings.Contains(out.String(), "older version") != tt.warns {
 			t.Errorf("%+v: got %q, %v", tt, &out, err)
+		}
+	}
+}
+
+// An empty volume that joins a job in a new swarm would become the latest backup of its lost data.
+func TestAJoiningVolumeWithEarlierBackupsWarnsAndAsksOnATerminal(t *testing.T) {
+	t.Parallel()
+	const warning = "earlier backups of uploads; if that data is lost, get it back first with: ctl volume restore --name db uploads"
+	for _, tt := range []struct {
+		line             string
+		console          iostreams.Console
+		warns, isRefused bool
+	}{
+		{line: "db uploads", console: terminal{}, warns: true, isRefused: true},
+		{line: "db uploads", warns: true},
+		{line: "db assets", console: terminal{}},
+	} {
+		var out strings.Builder
+		s := iostreams.Streams{In: strings.NewReader("n\n"), Err: &out, Console: tt.console, Now: func() time.Time { return noon }}
+		r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(s.WithDefaults(), nil)}
+		job, _ := changed(t, r.scheduledJob(), tt.line)
+		found := backupspec.Result{Version: backupspec.ResultVersion, Backups: dailyBackups(3, "90d")}
+		found.Backups[0].Volumes = []string{"db", "uploads"}
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), found, "")
+		if strings.Contains(out.String(), warning) != tt.warns || (err != nil) != tt.isRefused {
+			t.Errorf("%s: got %q, %v; want a warning: %v, refused: %v", tt.line, &out, err, tt.warns, tt.isRefused)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
@@ -84,8 +85,15 @@ func describeDeletion(job *modelv1.TaskTemplate, backups []backupspec.Backup, no
 		return ""
 	}
 	oldest := backups[slices.IndexFunc(backups, func(b backupspec.Backup) bool { return b.ID == expired[len(expired)-1] })]
-	return fmt.Sprintf("With --keep %s, this run deletes %d of %s, the oldest of %s.", backupspec.FormatKeep(days),
-		len(expired), formatter.Count(uint64(len(backups)), "backup"), oldest.Time.UTC().Format(time.DateOnly))
+	return fmt.Sprintf("With --keep %s, this run deletes %d of %s of %s, the oldest of %s.", backupspec.FormatKeep(days),
+		len(expired), formatter.Count(uint64(len(backups)), "backup"), strings.Join(next.Volumes, ", "), oldest.Time.UTC().Format(time.DateOnly))
+}
+
+// joiningWithBackups returns the volumes that join a job, and of which its repository already has backups.
+func joiningWithBackups(before, after *modelv1.TaskTemplate, backups []backupspec.Backup) []string {
+	return slices.DeleteFunc(volumesOf(after), func(name string) bool {
+		return mountOf(before, name) != nil || len(withVolumes(backups, []string{name})) == 0
+	})
 }
 
 // returningVolume returns a volume that joins a job, and which only earlier backups than the latest have, or "".
