@@ -167,6 +167,9 @@ func TestProblemsOfOtherFirewallsAreNamed(t *testing.T) {
 		{"a rule after the last rule", `table ip filter { chain FORWARD { type filter hook forward priority 0;
 			iifname "skep0" accept comment "skep"; oifname "skep0" accept comment "skep"; reject; ip saddr 192.0.2.1 drop; }; }`,
 			"a rule in chain FORWARD of table ip filter does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule"},
+		{"a verdict map after the last rule", `table ip filter { chain FORWARD { type filter hook forward priority 0;
+			iifname "skep0" accept comment "skep"; oifname "skep0" accept comment "skep"; reject; ip saddr vmap { 192.0.2.1 : drop }; }; }`,
+			"a rule in chain FORWARD of table ip filter does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule"},
 		{"another hook", `table ip filter { chain INPUT { type filter hook input priority 0; policy drop; }; }`, ""},
 	} {
 		var report nftables.Report

@@ -59,6 +59,8 @@ func (e Exception) decodeRule(message netns.Attributes, family uint8) foreignRul
 		case "limit":
 			rule.limited = true
 			rule.addConditionIf(numberOf(data[unix.NFTA_LIMIT_FLAGS])&unix.NFT_LIMIT_F_INV != 0) // "limit rate over"
+		case "objref": // a named object
+			rule.addConditionIf(numberOf(data[unix.NFTA_OBJREF_IMM_TYPE]) != unix.NFT_OBJECT_COUNTER)
 		case "meta":
 			if data[unix.NFTA_META_DREG] != nil { // otherwise it sets the value
 				loaded = metaFields[numberOf(data[unix.NFTA_META_KEY])]

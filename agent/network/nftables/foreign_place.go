@@ -83,7 +83,9 @@ func (p *path) call(s step) step {
 	return end
 }
 
-func isSpecificRefusal(r foreignRule) bool { return r.scope == somePackets && r.refuses() }
+func isSpecificRefusal(r foreignRule) bool {
+	return r.scope == somePackets && (r.refuses() || r.verdict == verdictUnknown)
+}
 
 // beginOfDefault returns the index of the first step that belongs to the default, or len(p.steps) if the default is only p.end.
 // Firewalls often log the packets that they are about to refuse, and reject each protocol with its own kind of answer. A packet
