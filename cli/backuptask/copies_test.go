@@ -102,3 +102,12 @@ func TestTwoRunsOfACommandDifferOnlyInWhatHasChangedMeanwhile(t *testing.T) {
 		}
 	}
 }
+
+func TestADeclaredDumpIsMarkedEvenIfItResemblesItsVolume(t *testing.T) {
+	f := newFixture(t)
+	f.options = backupspec.ParseOptions(backupspec.Options{Accepted: []string{"db"}}.Apply(nil))
+	f.save(0, nil)
+	if got := f.do(backupspec.List, "", nil).Backups; len(got) != 1 || !slices.Equal(got[0].Mismatched, []string{"db"}) {
+		t.Errorf("got %+v, want one backup that marks db", got)
+	}
+}

@@ -79,11 +79,13 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
-		if slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {
+		// A dump that its command has written into the volume would pass the comparison, so the word of the owner counts.
+		isDump := slices.Contains(r.options.Accepted, name)
+		if isDump {
+			b.Accepted = append(b.Accepted, name)
+		}
+		if isDump || slices.Contains(r.result.Snapshot.Mismatched, filepath.Join(r.dataDir, name)) {
 			b.Mismatched = append(b.Mismatched, name)
-			if slices.Contains(r.options.Accepted, name) {
-				b.Accepted = append(b.Accepted, name)
-			}
 		}
 		err := eachFile(ctx, filepath.Join(r.dataDir, name), func(f file) error {
 			b.Size += f.size

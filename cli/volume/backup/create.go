@@ -153,8 +153,11 @@ func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv
 		if len(joining) == 0 {
 			return nil
 		}
-		s.Warn(fmt.Sprintf("the repository has earlier backups of %s; if that data is lost, get it back first with: ctl volume restore --name %s %s",
-			strings.Join(joining, ", "), r.name, strings.Join(joining, " ")))
+		for _, name := range joining {
+			own := withVolumes(found.Backups, []string{name})
+			s.Warn(fmt.Sprintf("the repository has earlier backups of %s; if that data is lost, get it back with: ctl volume restore --name %s --backup %s %[1]s",
+				name, r.name, shortID(own[len(own)-1])))
+		}
 		if s.Console == nil { // scripts for earlier versions add a volume without --force
 			return nil
 		}

@@ -293,7 +293,7 @@ func TestCreateWarnsIfTheNodeDoesNotCompareTheArchive(t *testing.T) {
 // An empty volume that joins a job in a new swarm would become the latest backup of its lost data.
 func TestAJoiningVolumeWithEarlierBackupsWarnsAndAsksOnATerminal(t *testing.T) {
 	t.Parallel()
-	const warning = "earlier backups of uploads; if that data is lost, get it back first with: ctl volume restore --name db uploads"
+	const warning = "earlier backups of uploads; if that data is lost, get it back with: ctl volume restore --name db --backup 3 uploads"
 	for _, tt := range []struct {
 		line             string
 		console          iostreams.Console
@@ -312,6 +312,21 @@ func TestAJoiningVolumeWithEarlierBackupsWarnsAndAsksOnATerminal(t *testing.T) {
 		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), found, "")
 		if strings.Contains(out.String(), warning) != tt.warns || (err != nil) != tt.isRefused {
 			t.Errorf("%s: got %q, %v; want a warning: %v, refused: %v", tt.line, &out, err, tt.warns, tt.isRefused)
+		}
+	}
+}
+
+func TestAFailedComparisonDoesNotBlockARecovery(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		as                  string
+		accepted, isRefused bool
+	}{{isRefused: true}, {accepted: true}, {as: "drill"}} {
+		var out strings.Builder
+		r := restore{repository: &repository{api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}, as: tt.as}
+		err := r.comparisonFailed(io.ErrUnexpectedEOF, tt.accepted)
+		if warns := strings.Contains(out.String(), "compare the volumes"); (err != nil) != tt.isRefused || warns == tt.isRefused {
+			t.Errorf("%+v: got %q, %v; want either a refusal or a warning", tt, &out, err)
 		}
 	}
 }

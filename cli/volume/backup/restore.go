@@ -95,10 +95,11 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if r.backup, err = choose(found.Backups, r.volumes, c.String("backup")); err != nil {
 		return err
 	}
-	if err := r.compareVolumes(ctx); err != nil {
+	accepted := c.Bool("accept-mismatch")
+	if err := r.comparisonFailed(r.compareVolumes(ctx), accepted); err != nil {
 		return err
 	}
-	if err := r.checkContent(found.Version, c.Bool("accept-mismatch")); err != nil {
+	if err := r.checkContent(found.Version, accepted); err != nil {
 		return err
 	}
 	s := r.api.Streams()
@@ -125,10 +126,28 @@ func (r *restore) compareVolumes(ctx context.Context) error {
 		return nil
 	}
 	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List, Backup: r.backup.ID}, r.node.GetId())
+	if err != nil {
+		return err
+	}
+	compared, err := choose(found.Backups, r.volumes, r.backup.ID)
 	if err == nil {
-		r.backup, err = choose(found.Backups, r.volumes, r.backup.ID)
+		r.backup = compared
 	}
 	return err
+}
+
+// comparisonFailed returns the error of compareVolumes, which can be nil, or turns it into a warning if the restore would go on
+// after any result. Damage to another volume of the backup must not block a recovery.
+func (r *restore) comparisonFailed(err error, accepted bool) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("compare the volumes in backup %s: %w", shortID(r.backup), err)
+	if r.as == "" && !accepted {
+		return iostreams.WithHint(err, "to restore without that comparison, add --accept-mismatch")
+	}
+	r.api.Streams().Warn(err.Error())
+	return nil
 }
 
 // checkContent refuses to replace a volume by files that are not its own. version is that of the task which has listed the backup.
