@@ -253,8 +253,10 @@ func pageTemplate() *template.Template {
 {{- end}}
 {{- if .Examples}}
 .SH EXAMPLES
-{{- range .Examples}}
+{{- range $i, $_ := .Examples}}
+{{- if $i}}
 .PP
+{{- end}}
 {{.Says}}
 .IP
 .EX
