@@ -11,8 +11,11 @@ import (
 // StoreDir is the directory of a store's host with the repositories.
 const StoreDir = StateDir + "/store/backups"
 
-// StoreLogin has the credentials of a store, as the variables of restic.
-const StoreLogin = "AWS_ACCESS_KEY_ID=lab\nAWS_SECRET_ACCESS_KEY=store-secret\nRESTIC_REST_USERNAME=lab\nRESTIC_REST_PASSWORD=store-secret\n"
+// S3Login has the credentials of a store's S3 server, as the variables of AWS.
+const S3Login = "AWS_ACCESS_KEY_ID=lab\nAWS_SECRET_ACCESS_KEY=store-secret\n"
+
+// StoreLogin has the credentials of all servers of a store, as the variables of restic.
+const StoreLogin = S3Login + "RESTIC_REST_USERNAME=lab\nRESTIC_REST_PASSWORD=store-secret\n"
 
 // A Store is a host outside the swarm with rclone's servers for backups.
 type Store struct {

@@ -67,7 +67,7 @@ func (s *swarm) prepareDesk() {
 			return err
 		}
 		return os.WriteFile(path, []byte(s.values.Replace(string(text))), 0)
-	}), os.WriteFile(dir+"/etc/skep/s3.env", []byte(lab.StoreLogin), 0o600), os.WriteFile(dir+"/shop-s3.env", []byte(lab.StoreLogin), 0o600))
+	}), os.WriteFile(dir+"/etc/skep/s3.env", []byte(lab.S3Login), 0o600), os.WriteFile(dir+"/shop-s3.env", []byte(lab.S3Login), 0o600))
 	for _, variable := range []string{"SKEP_PEBBLE", "SKEP_PROMETHEUS", "SKEP_PROMTOOL"} {
 		s.on(desk, "mkdir -p /tmp/bin; ln -s "+s.Share(desk, testenv.Built(s, variable))+" /tmp/bin")
 	}
