@@ -54,11 +54,11 @@ func TestNetworksWithSubnetsAreCreatedFirst(t *testing.T) {
 	check(t, s.run("deploy", "shop", "-d"), 0, "Creating network shop_b\nCreating network shop_a\n")
 }
 
-func TestTheRefusalsOfATrialHaveTheirLines(t *testing.T) {
+func TestTheRefusalsOfADryRunHaveTheirLines(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
 	s.write("shop.yml", "services:\n  web:\n    image: nginx\n    volumes: [/data]\nnetworks:\n  default:\n")
-	s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) {
+	s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) {
 		return []*controlv1.TrialRefusal{{Error: "network shop_default: no subnet", Hint: "choose one"}, {Change: 1, Error: "volume a: in use", Setting: "volumes"}}, nil
 	}
 	for _, command := range []string{"deploy", "diff"} {
@@ -67,27 +67,27 @@ func TestTheRefusalsOfATrialHaveTheirLines(t *testing.T) {
 	}
 }
 
-func TestAStackIsComparedWithoutATrialOnlyIfItCannotHaveOne(t *testing.T) {
+func TestAStackIsComparedWithoutADryRunOnlyIfItCannotHaveOne(t *testing.T) {
 	t.Parallel()
 	for kind, code := range map[error]int{errdefs.ErrNotImplemented: 0, errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
 		s := newStackTest(t)
-		s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
+		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
 		if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
 			t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
 		}
 	}
 }
 
-func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedTrial(t *testing.T) {
+func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedDryRun(t *testing.T) {
 	t.Parallel()
 	for _, result := range []error{nil, errdefs.ErrNotImplemented, errdefs.ErrInternal} {
 		s := newStackTest(t)
 		s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
-		s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, result }
+		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, result }
 		check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
 		s.wantNoChange()
 		if slices.Contains(s.swarm.Calls, "ResolveImage") {
-			t.Errorf("trial with the result %v: calls %q, want none for an image", result, s.swarm.Calls)
+			t.Errorf("dry run with the result %v: calls %q, want none for an image", result, s.swarm.Calls)
 		}
 	}
 }

@@ -251,7 +251,7 @@ func (a raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
 	for _, v := range s.Voters {
 		p := s.Progress[v]
 		voters = append(voters, membership.Voter{
-			RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, OnTrial: p.OnTrial, Witness: a.isWitness(v),
+			RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, Unproven: p.Unproven, Witness: a.isWitness(v),
 		})
 	}
 	var learners []membership.Learner

@@ -133,7 +133,7 @@ type Members interface {
 }
 
 // ExternalSigner requests signatures from external CAs. Sign uses the first CA whose answer take
-// accepts. Trial tests one CA.
+// accepts. SignTest tests one CA.
 type ExternalSigner interface {
 	SignTest(ctx context.Context, at *modelv1.ExternalCA, root []byte, o ca.SigningRequest, take func(der []byte) error) error
 	Sign(ctx context.Context, cas []*modelv1.ExternalCA, root []byte, o ca.SigningRequest, take func(der []byte) error) error

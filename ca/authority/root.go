@@ -86,8 +86,8 @@ func (s *Server) testNextRoot(ctx context.Context, n NextRootRequest, to *modelv
 			return issue.CheckTrustPath(from, via, to.GetCertificate(), key, now)
 		}, nil
 	}
-	trial, err := s.TestExternalCAs(ctx, n.Cluster, n.Spec, to, [][]byte{cross})
-	return func(from []byte, via [][]byte) error { return trial.CheckTrustPath(from, via, now) }, err
+	testCert, err := s.TestExternalCAs(ctx, n.Cluster, n.Spec, to, [][]byte{cross})
+	return func(from []byte, via [][]byte) error { return testCert.CheckTrustPath(from, via, now) }, err
 }
 
 // crossCertificate returns the next root as certified by the previous one.

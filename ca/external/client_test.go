@@ -72,7 +72,7 @@ func (c *testCluster) signAll(cas ...*modelv1.ExternalCA) error {
 	return err
 }
 
-// signTest makes the requests of try with Client.Trial.
+// signTest requests the test certificates from one CA with Client.SignTest.
 func (c *testCluster) signTest(at *modelv1.ExternalCA) error {
 	_, err := c.is.SignTestCertificates(id.New(), func(r modelv1.Role) time.Duration { return ca.Lifetime(r, nil) }, time.Now(), func(r ca.SigningRequest, take func([]byte) error) error {
 		return c.c.SignTest(c.Context(), at, c.root.DER, r, take)
@@ -80,7 +80,7 @@ func (c *testCluster) signTest(at *modelv1.ExternalCA) error {
 	return err
 }
 
-// TestFailedSignTestKeepsHealth checks that a failed trial does not change the
+// TestFailedSignTestKeepsHealth checks that a failed SignTest does not change the
 // CA's Health: the order may be wrong.
 func TestFailedSignTestKeepsHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -357,6 +357,7 @@ func (i *Issuer) SignTestCertificates(cluster id.ID, life func(modelv1.Role) tim
 			return TestCertificate{}, err
 		}
 	}
+	// The external CA sees this name, and its policy may list the names that it signs.
 	u := ca.UserProfile{Cluster: cluster, User: id.New(), Name: "trial", Generation: 1, Lifetime: ca.MaxUserLifetime}
 	record, err := i.PrepareUser(u, public, now)
 	if err != nil {

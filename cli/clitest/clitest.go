@@ -40,8 +40,8 @@ type Swarm struct {
 	controlv1.UnimplementedControlServer
 	localv1.UnimplementedLocalServer
 
-	// Trial answers TryChanges. Nil accepts all changes.
-	Trial func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error)
+	// DryRun answers TryChanges. Nil accepts all changes.
+	DryRun func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error)
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	changed chan struct{}

@@ -301,9 +301,9 @@ func (s *Swarm) serviceMessage(ref string) (*controlv1.WatchServiceResponse, <-c
 
 // TryChanges implements the Control service.
 func (s *Swarm) TryChanges(_ context.Context, q *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
-	if s.Trial == nil {
+	if s.DryRun == nil {
 		return &controlv1.TryChangesResponse{}, nil
 	}
-	refusals, err := s.Trial(q.GetChanges())
+	refusals, err := s.DryRun(q.GetChanges())
 	return &controlv1.TryChangesResponse{Refusals: refusals}, err
 }

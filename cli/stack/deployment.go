@@ -60,7 +60,7 @@ type action struct {
 	dependsOn []stackspec.Dependency
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
-	// change is the request of the step for a trial, or nil. path is the place of its object in the stack files.
+	// change is the request of the step for the dry run, or nil. path is the place of its object in the stack files.
 	change *controlv1.TrialChange
 	path   stackspec.Path
 }
@@ -69,7 +69,8 @@ type action struct {
 // or give up a port before those that may take it over. Each service comes after its dependencies. It returns one error for
 // each known fault and for each refusal of the leader.
 //
-// A missing external object is a fault. Its action only serves the trial, which would otherwise refuse each service that uses it.
+// A missing external object is a fault. Its action is only for the dry run, which would otherwise refuse each service
+// that uses the object.
 func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	var services, removals []action
 	for _, s := range d.orderedServices() {
@@ -87,7 +88,7 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 		removals = d.postponeRemovals(d.prunedServices(), services)
 	}
 	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), removals, services)
-	err := d.try(ctx, actions)
+	err := d.dryRun(ctx, actions)
 	return actions, errors.Join(d.err(), err)
 }
 

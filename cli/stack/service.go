@@ -77,7 +77,7 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		service = old.GetService().GetSpec().GetName()
 	}
 	mode := d.c.String("resolve-image")
-	if len(d.Faults) > 0 { // only the trial follows, so the report need not wait for a registry
+	if len(d.Faults) > 0 { // only the dry run follows, so the report need not wait for a registry
 		mode = resolveNever
 	}
 	if mode == resolveAlways || mode == resolveChanged && !same {

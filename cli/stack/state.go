@@ -192,7 +192,7 @@ func (d *deployment) checkNetwork(n stackspec.Network) {
 	have := d.have.networks[name]
 	switch {
 	case n.External && (name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork): // always there
-	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the trial names it with the other broken rules
+	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the dry run reports this network with the other broken rules
 	case n.External && have == nil:
 		d.fault(n.Path, missingNetwork(name))
 	case !n.External && have != nil && !d.owns(have.GetSpec().GetLabels()):
@@ -274,7 +274,7 @@ func (d *deployment) isUsed(f stackspec.File) bool {
 	})
 }
 
-// dropReferences removes a refused secret or config from the services. The trial would refuse each use again, with another remedy.
+// dropReferences removes a refused secret or config from the services. The dry run would refuse each use again, with another remedy.
 func (d *deployment) dropReferences(f stackspec.File) {
 	for _, s := range d.Services {
 		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {

@@ -60,8 +60,8 @@ func TestThreeManagersVoteWithinThreeSeconds(t *testing.T) {
 	})
 }
 
-// TestADemotionThatIsTakenBackDuringATrialRemovesNobody demotes a follower, and the leader, right after the third manager has got its vote.
-func TestADemotionThatIsTakenBackDuringATrialRemovesNobody(t *testing.T) {
+// TestADemotionThatIsTakenBackWhileAVoterIsUnprovenRemovesNobody demotes a follower, and the leader, right after the third manager has got its vote.
+func TestADemotionThatIsTakenBackWhileAVoterIsUnprovenRemovesNobody(t *testing.T) {
 	for i, name := range []string{"leader", "follower"} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *cluster) {

@@ -195,7 +195,7 @@ func (c *Core) steady(peer uint64) bool {
 }
 
 // unproven reports whether a voter was promoted before it was steady, and has not been steady since. A voter that has been
-// silent for the contact time is not on trial until its next message: it counts as unreachable, like any other.
+// silent for the contact time does not count as unproven until its next message. It counts as unreachable, like any other voter.
 func (c *Core) unproven(peer uint64) bool {
 	at, ok := c.contact.lastMessage[peer]
 	return c.contact.unproven[peer] && ok && c.now-at <= uint64(c.contact.timeout)

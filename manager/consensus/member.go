@@ -140,12 +140,12 @@ func (c *Core) checkChange(ch Change, p *Proposal) error {
 	if err := c.checkQuorum(ch); err != nil || ch.Kind == AddLearner || ch.Kind == Remove && learner {
 		return err
 	}
-	return c.checkTrials(ch)
+	return c.checkUnprovenVoters(ch)
 }
 
 // checkCaughtUp returns an error if a learner is not ready to vote. Its log must be near the
 // end. If its vote raises the quorum, it must also have been active for the contact time. Beside an even
-// number of voters the quorum stays, so the group does not depend on the new voter (see checkTrials).
+// number of voters the quorum stays, so the group does not depend on the new voter (see checkUnprovenVoters).
 func (c *Core) checkCaughtUp(peer uint64) error {
 	var match uint64
 	var state tracker.StateType
@@ -163,10 +163,10 @@ func (c *Core) checkCaughtUp(peer uint64) error {
 	return nil
 }
 
-// checkTrials returns an error while another voter is on trial. Any further change of the voters makes their number even,
-// and the group could then depend on that voter. [Runner.ChangeMembership] does not wait for a trial: the reason for a change
-// can be gone after it.
-func (c *Core) checkTrials(ch Change) error {
+// checkUnprovenVoters returns an error while another voter is unproven. Any further change of the voters makes their number even,
+// and the group could then depend on that voter. [Runner.ChangeMembership] does not wait until the voter is steady, because the
+// reason for the change can be gone by then.
+func (c *Core) checkUnprovenVoters(ch Change) error {
 	for _, v := range c.conf.GetVoters() {
 		if v != ch.RaftID && c.unproven(v) {
 			return fmt.Errorf("the new voter %016x has not been in contact for 2 s without a gap: %w", v, ErrRefused)

@@ -70,8 +70,8 @@ type Progress struct {
 	Active bool
 	// Unjudged is true if the member is not active, but the leader has missed it for less than an election timeout.
 	Unjudged bool
-	// OnTrial is true if the member votes and has not yet been active for 2 s. Changes of other voters wait for that.
-	OnTrial bool
+	// Unproven is true if the member votes and has not yet been active for 2 s. Changes of other voters wait for that.
+	Unproven bool
 	// Present is true if the member sent a message within 20 election timeouts, 12 s with
 	// the default timing. The log keeps the entries that a present member needs, because
 	// packet loss can silence a member for longer than an election timeout.
@@ -105,7 +105,7 @@ func (c *Core) Status() Status {
 	c.raw.WithProgress(func(p uint64, kind raft.ProgressType, pr tracker.Progress) {
 		s.Progress[p] = Progress{
 			Match: pr.Match, Pending: pr.PendingSnapshot, State: pr.State.String(),
-			Active: c.active(p), Unjudged: c.unjudged(p), OnTrial: c.unproven(p),
+			Active: c.active(p), Unjudged: c.unjudged(p), Unproven: c.unproven(p),
 			Present: c.activeWithin(p, presentTimeouts), Learner: kind == raft.ProgressTypeLearner,
 		}
 	})

@@ -23,7 +23,7 @@ import (
 )
 
 // An admission is one change of a service on its way into the state. Create, update, rollback, the rotation of a secret,
-// previews and trials all pass admissionSteps. What needs a node or a registry is asked before the transaction.
+// previews and dry runs all pass admissionSteps. What needs a node or a registry is asked before the transaction.
 type admission struct {
 	tx     *store.Tx
 	origin origin

@@ -44,7 +44,7 @@ type imageAnswer struct {
 	// failure is why there is no proof, and flaws why it has no signer.
 	failure error
 	flaws   string
-	// assumed is true in a trial that may not ask registries. Only an image without a rule is then refused.
+	// assumed is true in a dry run that may not ask registries. Only an image without a rule is then refused.
 	assumed bool
 }
 

@@ -152,8 +152,8 @@ func (s *Server) removeFor(ctx context.Context, m *modelv1.Member, reason string
 		return err
 	}
 	if m.GetRaftId() == s.cfg.Group.Self() {
-		if s.otherOnTrial(m) { // the next leader would remove this one without regard to the trial
-			return errOnTrial
+		if s.otherVoterUnproven(m) { // the next leader would not know that, and would remove this member at once
+			return errUnprovenVoter
 		}
 		if err := s.cfg.Group.TransferLeadership(ctx, "it is being demoted"); err != nil {
 			return fmt.Errorf("transfer leadership before leaving the raft group: %w", err)
@@ -167,22 +167,22 @@ func (s *Server) removeFor(ctx context.Context, m *modelv1.Member, reason string
 	return nil
 }
 
-var errOnTrial = rpc.Errorf(errdefs.ErrUnavailable, "the newest voter has not been in contact for 2 s without a gap")
+var errUnprovenVoter = rpc.Errorf(errdefs.ErrUnavailable, "the newest voter has not been in contact for 2 s without a gap")
 
-// otherOnTrial reports whether the removal of a member must wait for the trial of another voter.
-func (s *Server) otherOnTrial(m *modelv1.Member) bool {
+// otherVoterUnproven reports whether the removal of a member must wait because another voter is unproven.
+func (s *Server) otherVoterUnproven(m *modelv1.Member) bool {
 	voters, _ := s.cfg.Group.Members()
-	return m.GetVoter() && slices.ContainsFunc(voters, func(v Voter) bool { return v.OnTrial && v.RaftID != m.GetRaftId() })
+	return m.GetVoter() && slices.ContainsFunc(voters, func(v Voter) bool { return v.Unproven && v.RaftID != m.GetRaftId() })
 }
 
-// removeOnRequest removes a member whose own node asks for it, and waits up to changeTimeout for the trial of another voter.
-// A round never waits for a trial, because an operator can change the role of the node again in that time.
+// removeOnRequest removes a member whose own node asks for it. While another voter is unproven, it waits up to changeTimeout.
+// A round never waits for an unproven voter, because an operator can change the role of the node again in that time.
 func (s *Server) removeOnRequest(ctx context.Context, m *modelv1.Member, reason string) error {
 	ctx, stop := context.WithTimeout(ctx, changeTimeout)
 	defer stop()
-	for s.otherOnTrial(m) {
+	for s.otherVoterUnproven(m) {
 		if !wait.Sleep(ctx, checkInterval) {
-			return errOnTrial
+			return errUnprovenVoter
 		}
 	}
 	return s.removeFor(ctx, m, reason)

@@ -53,8 +53,8 @@ type Voter struct {
 	Active bool
 	// Unjudged is true if the voter is not active, but may respond at any moment, because the leader is new or reconnects.
 	Unjudged bool
-	// OnTrial is true if the voter is new and has not yet been active for 2 s. Only this leader has that information.
-	OnTrial bool
+	// Unproven is true if the voter is new and has not yet been active for 2 s. Only this leader has that information.
+	Unproven bool
 	// Witness is true if the voter is the witness and not a manager.
 	Witness bool
 }

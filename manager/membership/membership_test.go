@@ -321,11 +321,11 @@ func TestADemotedMemberIsRemoved(t *testing.T) {
 	}
 }
 
-func TestTheLeaderStaysWhileAVoterIsOnTrial(t *testing.T) {
+func TestTheLeaderStaysWhileAVoterIsUnproven(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.group.voters = append(f.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true, OnTrial: true})
+		f.group.voters = append(f.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true, Unproven: true})
 		_, err := f.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{})
 		if !errdefs.IsUnavailable(err) || f.group.transfers != 0 {
 			t.Errorf("leave of the leader = %v after %d transfers, want Unavailable after none", err, f.group.transfers)

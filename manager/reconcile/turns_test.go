@@ -210,7 +210,7 @@ func TestACorrectedUpdateWithoutPreparationBeginsInTheEmptySlot(t *testing.T) {
 	})
 }
 
-func TestATaskOnTrialDoesNotBlockItsOwnDrain(t *testing.T) {
+func TestATaskInItsMonitorPeriodDoesNotBlockItsOwnDrain(t *testing.T) {
 	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.setAvailability(1, modelv1.Availability_AVAILABILITY_PAUSE)
 		tc.create(1, 2, monitoring(5*time.Minute))

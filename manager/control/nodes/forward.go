@@ -16,7 +16,7 @@ import (
 )
 
 // Forward connects the client with a port of a task. For port 0 it only checks the caller, the task and its node, and sends one
-// empty answer. A trial connection would use up a server that accepts only one, such as a debugger.
+// empty answer. A test connection would use up a server that accepts only one, such as a debugger.
 func (s *Server) Forward(client grpc.BidiStreamingServer[controlv1.ForwardRequest, controlv1.ForwardResponse]) error {
 	first, err := client.Recv()
 	if err != nil {

@@ -28,7 +28,7 @@ func Admit(tx *store.Tx, kind, name string, specs ...proto.Message) error {
 	})
 }
 
-// AdmitFile is Admit for a new secret or config. unwritten is the size of the data that a trial has left out.
+// AdmitFile is Admit for a new secret or config. unwritten is the size of the data that a dry run has left out.
 func AdmitFile(tx *store.Tx, kind string, spec *modelv1.FileSpec, unwritten int) error {
 	return check(tx, kind, spec.GetName(), func(team *modelv1.Team, c *teamspec.Check) error {
 		c.Settings(spec)

@@ -67,7 +67,7 @@ func TestAllowancesForTraefikNeedTheFifthLevelAndShareNothingOfATeam(t *testing.
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "which team https can change", "")
 }
 
-func TestATrialNamesThePlaceOfEachSettingThatNoAdminCanAllow(t *testing.T) {
+func TestADryRunNamesThePlaceOfEachSettingThatNoAdminCanAllow(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must(w.team("shop", ""))

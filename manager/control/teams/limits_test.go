@@ -234,7 +234,7 @@ func TestNewTasksWaitWhileTheStoppingOnesExceedTheLimits(t *testing.T) {
 	}
 }
 
-func TestATrialNamesTheBrokenRulesOfAllObjectsAndTheLimitsThatTheyNeedTogether(t *testing.T) {
+func TestADryRunNamesTheBrokenRulesOfAllObjectsAndTheLimitsThatTheyNeedTogether(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must(w.team("shop", ""))

@@ -69,7 +69,7 @@ func Refusal(kind, name string, c *teamspec.Check) error {
 }
 
 // BrokenRules returns the check of err if that is a result of Refusal with no other error joined to it, or else nil. The transaction has
-// then written the object, so a trial can go on with it.
+// then written the object, so a dry run can continue with that object.
 func BrokenRules(err error) *teamspec.Check {
 	broken, _ := err.(brokenRulesError) //nolint:errorlint // a joined error must not match
 	return broken.check

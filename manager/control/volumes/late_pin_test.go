@@ -87,7 +87,7 @@ func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 	})
 }
 
-func TestATrialRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
+func TestADryRunRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
 		w.Node(4, modelv1.Role_ROLE_WORKER)
@@ -95,6 +95,6 @@ func TestATrialRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
 		changes := []*controlv1.TrialChange{w.Edit("db", pinInsteadOfConstraint)}
-		w.WantTrial(changes, fmt.Sprint("0 volumes: ", w.Update("db", pinInsteadOfConstraint)))
+		w.WantDryRun(changes, fmt.Sprint("0 volumes: ", w.Update("db", pinInsteadOfConstraint)))
 	})
 }

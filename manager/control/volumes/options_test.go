@@ -75,11 +75,11 @@ func TestAnUpdateIsRefusedIfTheDataOfItsVolumeHasOtherOptions(t *testing.T) {
 			change := func(req *controlv1.UpdateServiceRequest) {
 				req.Template.Container.Image, req.Template.Container.Mounts[0].VolumeOptions = "alpine:2", directory(tt.next)
 			}
-			var inTrial []string
+			var inDryRun []string
 			if tt.refusal != "" {
-				inTrial = []string{"0 volumes: " + tt.refusal}
+				inDryRun = []string{"0 volumes: " + tt.refusal}
 			}
-			w.WantTrial([]*controlv1.TrialChange{w.Edit("db", change)}, inTrial...)
+			w.WantDryRun([]*controlv1.TrialChange{w.Edit("db", change)}, inDryRun...)
 			err := w.Update("db", change)
 			if tt.refusal != "" {
 				w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")

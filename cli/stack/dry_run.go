@@ -13,9 +13,9 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// try lets the leader try all actions, and adds a fault for each that it would refuse. There is no trial with older
-// managers, or if the stack is too large for one request. The managers still check each request.
-func (d *deployment) try(ctx context.Context, actions []action) error {
+// dryRun asks the leader for a dry run of all actions, and adds a fault for each action that the leader would refuse. There is no
+// dry run with older managers, or if the stack is too large for one request. The managers still check each request.
+func (d *deployment) dryRun(ctx context.Context, actions []action) error {
 	tried := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.change == nil })
 	if len(tried) == 0 {
 		return nil

@@ -23,48 +23,49 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxTrialChanges limits the changes of a trial. The leader refuses a longer one.
-const maxTrialChanges = 10_000
+// maxDryRunChanges limits the number of changes in a dry run. The leader refuses a request with more changes.
+const maxDryRunChanges = 10_000
 
-// TryChanges runs the code of each request on a copy of the state, and returns the refusals.
+// TryChanges does a dry run: it runs the code of each request on a copy of the state, and returns the refusals.
 func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
-	if n := len(msg.GetChanges()); n > maxTrialChanges {
-		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "trial of %d changes: at most %d", n, maxTrialChanges)
+	if n := len(msg.GetChanges()); n > maxDryRunChanges {
+		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "dry run of %d changes: the limit is %d", n, maxDryRunChanges)
 	}
-	t, resp := trial{snap: s.snapshot(), volumes: s.NewTrial(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}, &controlv1.TryChangesResponse{}
-	objectMissing, images := false, s.trialImages(ctx, t.snap, msg.GetChanges())
+	d := dryRun{snap: s.snapshot(), volumes: s.NewDryRun(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}
+	resp := &controlv1.TryChangesResponse{}
+	objectMissing, images := false, s.dryRunImages(ctx, d.snap, msg.GetChanges())
 	for i, change := range msg.GetChanges() {
-		after, err := t.try(ctx, change, images[i])
+		after, err := d.try(ctx, change, images[i])
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case teams.BrokenRules(err) != nil: // the later changes then name their own broken rules, and the limits that all need together
-			refusal := trialRefusal(i, err)
-			t.brokenRules[refusal], resp.Refusals = teams.BrokenRules(err), append(resp.Refusals, refusal)
+			refusal := dryRunRefusal(i, err)
+			d.brokenRules[refusal], resp.Refusals = teams.BrokenRules(err), append(resp.Refusals, refusal)
 			fallthrough
 		case err == nil:
-			t.snap, t.fileBytes = after, t.fileBytes+int(change.GetCreateFile().GetSize())
+			d.snap, d.fileBytes = after, d.fileBytes+int(change.GetCreateFile().GetSize())
 			continue
 		case objectMissing && errdefs.IsNotFound(err): // it follows from an earlier refusal
 		default:
-			resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
+			resp.Refusals = append(resp.Refusals, dryRunRefusal(i, err))
 			objectMissing = objectMissing || change.GetCreateNetwork() != nil || change.GetCreateFile() != nil
 		}
 		if settingOf(err) != volumesSetting { // the volumes come last, so another refusal can hide theirs
-			if _, err := t.try(ctx, withoutClaims(change), images[i]); settingOf(err) == volumesSetting {
-				resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
+			if _, err := d.try(ctx, withoutClaims(change), images[i]); settingOf(err) == volumesSetting {
+				resp.Refusals = append(resp.Refusals, dryRunRefusal(i, err))
 			}
 		}
 	}
-	resp.Refusals = t.splitBrokenRules(resp.GetRefusals())
+	resp.Refusals = d.splitBrokenRules(resp.GetRefusals())
 	return resp, nil
 }
 
 // splitBrokenRules replaces each refusal for the rules of a team by its parts, so that a client can name the lines to change.
-func (t *trial) splitBrokenRules(refusals []*controlv1.TrialRefusal) (out []*controlv1.TrialRefusal) {
-	teamspec.UnifyLimits(slices.Collect(maps.Values(t.brokenRules)))
+func (d *dryRun) splitBrokenRules(refusals []*controlv1.TrialRefusal) (out []*controlv1.TrialRefusal) {
+	teamspec.UnifyLimits(slices.Collect(maps.Values(d.brokenRules)))
 	for _, r := range refusals {
-		check := t.brokenRules[r]
+		check := d.brokenRules[r]
 		if check == nil {
 			out = append(out, r)
 			continue
@@ -77,8 +78,8 @@ func (t *trial) splitBrokenRules(refusals []*controlv1.TrialRefusal) (out []*con
 	return out
 }
 
-// trialImages returns what the registries say about the image of each change. A viewer cannot make a manager call one.
-func (s *Server) trialImages(ctx context.Context, snap *store.Snapshot, changes []*controlv1.TrialChange) []imageAnswer {
+// dryRunImages returns what the registries say about the image of each change. A viewer cannot make a manager call one.
+func (s *Server) dryRunImages(ctx context.Context, snap *store.Snapshot, changes []*controlv1.TrialChange) []imageAnswer {
 	if !rpc.MayOperate(ctx) {
 		return slices.Repeat([]imageAnswer{{assumed: true}}, len(changes))
 	}
@@ -87,14 +88,14 @@ func (s *Server) trialImages(ctx context.Context, snap *store.Snapshot, changes 
 		if r := change.GetCreateService(); r != nil {
 			queries[i] = queryNewImage(snap, nil, r.GetTemplate(), r.GetRegistryAuth())
 		} else if r := change.GetUpdateService(); r != nil {
-			svc, _ := lookup.Service(snap, r.GetRef()) // the trial reports a missing one
+			svc, _ := lookup.Service(snap, r.GetRef()) // the dry run reports a missing service later
 			queries[i] = queryUpdate(snap, svc, r)
 		}
 	}
 	return s.askRegistries(ctx, snap.Cluster().GetImageTrust(), queries)
 }
 
-func trialRefusal(change int, err error) *controlv1.TrialRefusal {
+func dryRunRefusal(change int, err error) *controlv1.TrialRefusal {
 	return &controlv1.TrialRefusal{Change: uint32(change), Error: strings.ToValidUTF8(err.Error(), "?"), Hint: rpc.HintOf(err), Setting: settingOf(err)}
 }
 
@@ -118,10 +119,10 @@ func withoutClaims(change *controlv1.TrialChange) *controlv1.TrialChange {
 	return change
 }
 
-// A trial is the state that the accepted changes would leave.
-type trial struct {
+// A dryRun holds the state that the changes accepted so far would leave.
+type dryRun struct {
 	snap    *store.Snapshot
-	volumes *volumes.Trial
+	volumes *volumes.DryRun
 	// fileBytes is the size of the new secrets and configs, which snap has without their data.
 	fileBytes int
 	// brokenRules has the checks of the objects in snap that their teams may not have. These can be of any size.
@@ -129,35 +130,35 @@ type trial struct {
 }
 
 // try returns the state after one more change.
-func (t *trial) try(ctx context.Context, change *controlv1.TrialChange, image imageAnswer) (*store.Snapshot, error) {
+func (d *dryRun) try(ctx context.Context, change *controlv1.TrialChange, image imageAnswer) (*store.Snapshot, error) {
 	switch r := change.GetRequest().(type) {
 	case *controlv1.TrialChange_CreateNetwork:
-		return t.snap.Try(func(tx *store.Tx) error { return admitNetwork(tx, id.New(), r.CreateNetwork.GetSpec()) })
+		return d.snap.Try(func(tx *store.Tx) error { return admitNetwork(tx, id.New(), r.CreateNetwork.GetSpec()) })
 	case *controlv1.TrialChange_CreateFile:
 		f := r.CreateFile
-		return t.snap.Try(func(tx *store.Tx) error {
-			return fileTypeOf(f.GetKind()).create(tx, &modelv1.File{Id: id.New().Bytes(), Spec: f.GetSpec()}, t.fileBytes+int(f.GetSize()))
+		return d.snap.Try(func(tx *store.Tx) error {
+			return fileTypeOf(f.GetKind()).create(tx, &modelv1.File{Id: id.New().Bytes(), Spec: f.GetSpec()}, d.fileBytes+int(f.GetSize()))
 		})
 	case *controlv1.TrialChange_CreateService:
 		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
-		return t.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {
+		return d.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {
 			_, err := createService(tx, idOf(svc.GetId()), r.CreateService, image)
 			return err
 		})
 	case *controlv1.TrialChange_UpdateService:
-		return t.updateService(ctx, r.UpdateService, image)
+		return d.updateService(ctx, r.UpdateService, image)
 	case *controlv1.TrialChange_RemoveService:
-		x, err := idOrError(lookup.Service(t.snap, r.RemoveService.GetRef()))
+		x, err := idOrError(lookup.Service(d.snap, r.RemoveService.GetRef()))
 		if err != nil {
 			return nil, err
 		}
-		return t.snap.Try(func(tx *store.Tx) error { return removeService(tx, x) })
+		return d.snap.Try(func(tx *store.Tx) error { return removeService(tx, x) })
 	}
-	return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "trial: this version does not know the kind of the change")
+	return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "dry run: this version does not know the kind of the change")
 }
 
-func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceRequest, image imageAnswer) (*store.Snapshot, error) {
-	svc, err := lookup.Service(t.snap, msg.GetRef())
+func (d *dryRun) updateService(ctx context.Context, msg *controlv1.UpdateServiceRequest, image imageAnswer) (*store.Snapshot, error) {
+	svc, err := lookup.Service(d.snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
@@ -165,18 +166,18 @@ func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceR
 	msg.Version = svc.GetMeta().GetVersion() // clients repeat an update after a conflict
 	// An update compares passwords with the stored ones, so its refusals could confirm the guess of a viewer.
 	volumespec.ReplacePasswords(msg.GetTemplate(), id.New().String())
-	return t.changeService(ctx, svc, templateToCheck(t.snap, svc, msg), func(tx *store.Tx) error {
+	return d.changeService(ctx, svc, templateToCheck(d.snap, svc, msg), func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg, image)
 		return err
 	})
 }
 
 // changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
-func (t *trial) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
-	return t.snap.Try(func(tx *store.Tx) error {
-		if err := change(tx); err != nil || len(t.brokenRules) > 0 {
+func (d *dryRun) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
+	return d.snap.Try(func(tx *store.Tx) error {
+		if err := change(tx); err != nil || len(d.brokenRules) > 0 {
 			return err
 		}
-		return inSetting(volumesSetting, t.volumes.CheckAndPin(ctx, tx, svc, next))
+		return inSetting(volumesSetting, d.volumes.CheckAndPin(ctx, tx, svc, next))
 	})
 }

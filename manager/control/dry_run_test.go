@@ -22,7 +22,7 @@ func secretCreation(name string, size uint32) *controlv1.TrialChange {
 	return &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateFile{CreateFile: f}}
 }
 
-func TestEachChangeOfATrialSeesThoseBeforeIt(t *testing.T) {
+func TestEachChangeOfADryRunSeesThoseBeforeIt(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
 	w.Create(publishing("pruned", "80:80"))
@@ -35,12 +35,12 @@ func TestEachChangeOfATrialSeesThoseBeforeIt(t *testing.T) {
 		w.Edit("moved", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = nil }),
 		swarmtest.Creation(app),
 	}
-	w.WantTrial(changes)
-	w.WantTrial(changes[1:], "3 : network front not found")
-	w.WantTrial(slices.Delete(changes, 2, 3), "3 ports: service app: port 80 is already published by service pruned; choose another port")
+	w.WantDryRun(changes)
+	w.WantDryRun(changes[1:], "3 : network front not found")
+	w.WantDryRun(slices.Delete(changes, 2, 3), "3 ports: service app: port 80 is already published by service pruned; choose another port")
 }
 
-func TestATrialNamesEachRefusalButNotItsConsequences(t *testing.T) {
+func TestADryRunNamesEachRefusalButNotItsConsequences(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
 	if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
@@ -49,7 +49,7 @@ func TestATrialNamesEachRefusalButNotItsConsequences(t *testing.T) {
 	w.Network("back", "172.16.0.0/16")
 	inRefused := web()
 	inRefused.Networks = []*controlv1.NetworkRef{{Ref: "shop_a"}}
-	w.WantTrial([]*controlv1.TrialChange{
+	w.WantDryRun([]*controlv1.TrialChange{
 		networkCreation(&modelv1.NetworkSpec{Name: "shop_a", Subnets: []string{"172.16.4.0/24"}}),
 		networkCreation(&modelv1.NetworkSpec{Name: "shop_b", Subnets: []string{"10.7.0.0/16"}}),
 		networkCreation(&modelv1.NetworkSpec{Name: "shop_c", Subnets: []string{"10.7.4.0/24"}}),
@@ -59,17 +59,17 @@ func TestATrialNamesEachRefusalButNotItsConsequences(t *testing.T) {
 	},
 		"0 : network shop_a: subnet 172.16.4.0/24 overlaps with network back (172.16.0.0/16); choose another subnet",
 		"2 : network shop_c: subnet 10.7.4.0/24 overlaps with network shop_b", "3 : network shop_d: option encrypted", "5 : ",
-		"7 ports: service ssh: port 22: operators would lose", "8 : trial: this version does not know")
+		"7 ports: service ssh: port 22: operators would lose", "8 : dry run: this version does not know")
 }
 
-func TestATrialHasALimit(t *testing.T) {
+func TestADryRunHasALimit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	_, err := w.TryChanges(w.Ctx(), &controlv1.TryChangesRequest{Changes: make([]*controlv1.TrialChange, maxTrialChanges+1)})
+	_, err := w.TryChanges(w.Ctx(), &controlv1.TryChangesRequest{Changes: make([]*controlv1.TrialChange, maxDryRunChanges+1)})
 	w.WantRefusal(err, errdefs.IsResourceExhausted, "at most 10000", "")
 }
 
-func TestATrialUsesNoStoredPassword(t *testing.T) {
+func TestADryRunUsesNoStoredPassword(t *testing.T) {
 	t.Parallel()
 	w := shareWorld(t)
 	x := idOf(w.View("web").GetService().GetId())
@@ -79,9 +79,9 @@ func TestATrialUsesNoStoredPassword(t *testing.T) {
 	stored := optionsIn(w.Snapshot())
 	for _, sent := range []string{stored, volumespec.HidePasswords(stored)} {
 		change := w.Edit("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts[0].VolumeOptions["o"] = sent })
-		after, err := (&trial{snap: w.Snapshot(), volumes: w.NewTrial()}).try(w.Ctx(), change, imageAnswer{})
+		after, err := (&dryRun{snap: w.Snapshot(), volumes: w.NewDryRun()}).try(w.Ctx(), change, imageAnswer{})
 		if err != nil || optionsIn(after) == stored {
-			t.Errorf("options %q: error %v, or the trial has the stored password", sent, err)
+			t.Errorf("options %q: error %v, or the dry run has the stored password", sent, err)
 		}
 	}
 }

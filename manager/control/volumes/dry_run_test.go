@@ -10,12 +10,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestATrialSearchesForDataOnceAndPinsNothing(t *testing.T) {
+func TestADryRunSearchesForDataOnceAndPinsNothing(t *testing.T) {
 	t.Parallel()
 	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "twice"}, {Name: "data"}}, 3: {{Name: "twice"}}})
 	global := plainService("data", 0)
 	global.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-	w.WantTrial([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("a", "twice")), swarmtest.Creation(pinnedService("b", "data")), swarmtest.Creation(global)},
+	w.WantDryRun([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("a", "twice")), swarmtest.Creation(pinnedService("b", "data")), swarmtest.Creation(global)},
 		"0 volumes: volume twice cannot be pinned: 2 nodes have data with this name: dev02, dev03; choose the node with: ctl volume create",
 		"2 volumes: service db: volume data is pinned to node dev02")
 	if got := int(w.calls.Load()); got != len(w.nodes) {
@@ -23,32 +23,32 @@ func TestATrialSearchesForDataOnceAndPinsNothing(t *testing.T) {
 	}
 }
 
-func TestATrialAcceptsAPinWhoseDataIsKnown(t *testing.T) {
+func TestADryRunAcceptsAPinWhoseDataIsKnown(t *testing.T) {
 	t.Parallel()
 	copies := swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}}
 	byTask, byOperator := newSearchWorld(t, copies), newSearchWorld(t, copies)
 	byTask.Task(91, byTask.Create(plainService("data", 1)), 1, 3, taskstate.Running)
-	byTask.WantTrial([]*controlv1.TrialChange{byTask.Edit("db", addPin)})
+	byTask.WantDryRun([]*controlv1.TrialChange{byTask.Edit("db", addPin)})
 	if err := byOperator.createPin("dev02"); err != nil {
 		t.Fatal(err)
 	}
-	byOperator.WantTrial([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("db", "data"))})
+	byOperator.WantDryRun([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("db", "data"))})
 }
 
-func TestATrialIgnoresTheOptionsOfACopyThatNoTaskHas(t *testing.T) {
+func TestADryRunIgnoresTheOptionsOfACopyThatNoTaskHas(t *testing.T) {
 	t.Parallel()
 	dir := func(path string) map[string]string {
 		return map[string]string{"type": "none", "o": "bind", "device": path}
 	}
 	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data", Path: "/v/data", Options: dir("/srv/old")}}})
 	w.Task(91, w.Create(plainService("data", 1)), 1, 3, taskstate.Running)
-	w.WantTrial([]*controlv1.TrialChange{w.Edit("db", func(r *controlv1.UpdateServiceRequest) {
+	w.WantDryRun([]*controlv1.TrialChange{w.Edit("db", func(r *controlv1.UpdateServiceRequest) {
 		r.Template.Container.Mounts[0].VolumeOptions = dir("/srv/right")
 	})})
 }
 
 // It is not parallel, because it counts allocations.
-func TestOtherVolumesCostATrialNothingPerService(t *testing.T) {
+func TestOtherVolumesCostADryRunNothingPerService(t *testing.T) {
 	const services, others = 300, 1000
 	var changes []*controlv1.TrialChange
 	for i := range services {
@@ -60,9 +60,9 @@ func TestOtherVolumesCostATrialNothingPerService(t *testing.T) {
 			data[2] = append(data[2], &modelv1.NodeVolume{Name: fmt.Sprint("other", i)})
 		}
 		w := newSearchWorld(t, data)
-		return testing.AllocsPerRun(1, func() { w.WantTrial(changes) })
+		return testing.AllocsPerRun(1, func() { w.WantDryRun(changes) })
 	}
 	if more := cost(others) - cost(0); more > services*others/2 {
-		t.Errorf("%d other volumes cost a trial of %d services %.0f allocations", others, services, more)
+		t.Errorf("%d other volumes cost a dry run of %d services %.0f allocations", others, services, more)
 	}
 }

@@ -13,22 +13,22 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A Trial checks the volumes of changes that are thrown away. It changes nothing on nodes, and asks each node only once, so that
-// a silent one does not delay every service.
-type Trial struct {
+// A DryRun checks the volumes of changes that will not be stored. It does not change anything on the nodes. It asks each node
+// only once, so that a silent node does not delay every service.
+type DryRun struct {
 	server Server
 	// lists has a func() (*dispatchv1.ListVolumesResponse, error) for each node that was asked.
 	lists sync.Map
 }
 
-// NewTrial returns a Trial for one request.
-func (s *Server) NewTrial() *Trial {
-	t := &Trial{server: *s}
+// NewDryRun returns a DryRun for one request.
+func (s *Server) NewDryRun() *DryRun {
+	d := &DryRun{server: *s}
 	if s.cfg.CallNode == nil {
-		return t
+		return d
 	}
-	t.server.cfg.CallNode = func(ctx context.Context, node id.ID, _ dispatchv1.StreamKind, request, response proto.Message) error {
-		list, _ := t.lists.LoadOrStore(node, sync.OnceValues(func() (*dispatchv1.ListVolumesResponse, error) {
+	d.server.cfg.CallNode = func(ctx context.Context, node id.ID, _ dispatchv1.StreamKind, request, response proto.Message) error {
+		list, _ := d.lists.LoadOrStore(node, sync.OnceValues(func() (*dispatchv1.ListVolumesResponse, error) {
 			all := &dispatchv1.ListVolumesResponse{}
 			return all, s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, &dispatchv1.ListVolumesRequest{}, all)
 		}))
@@ -41,17 +41,17 @@ func (s *Server) NewTrial() *Trial {
 		}
 		return err
 	}
-	return t
+	return d
 }
 
 // CheckAndPin does what CheckOptions and ChangeService do around a change. tx has already given svc the template next.
-func (t *Trial) CheckAndPin(ctx context.Context, tx *store.Tx, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
-	if err := t.server.CheckOptions(ctx, tx.Base(), svc, next); err != nil || t.server.cfg.CallNode == nil {
+func (d *DryRun) CheckAndPin(ctx context.Context, tx *store.Tx, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
+	if err := d.server.CheckOptions(ctx, tx.Base(), svc, next); err != nil || d.server.cfg.CallNode == nil {
 		return err
 	}
 	pins, located := newPinsOf(tx.Base(), tx.Snapshot, idOf(svc.GetId()))
 	if len(pins) > 0 {
-		found, _, err := t.server.searchData(ctx, tx.Base(), pins)
+		found, _, err := d.server.searchData(ctx, tx.Base(), pins)
 		if err != nil {
 			return err
 		}
