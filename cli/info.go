@@ -203,7 +203,7 @@ type clusterInfo struct {
 	ImageTrust string `json:",omitempty"`
 	// TrustDomain is that of the services with an identity. It is empty below feature level 4.
 	TrustDomain string `json:",omitempty"`
-	// DefaultUserns is "private" if new services get private users.
+	// DefaultUserns is "private" if new services get user namespaces.
 	DefaultUserns string `json:",omitempty"`
 	// The network settings are empty below feature level 2. DataPathEncryption is on or off,
 	// DefaultNetwork is isolated or host. DataPathMTU is 0 if the MTU of the hosts applies.

@@ -14,7 +14,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// runRestic runs a container of the backup image with private users, and returns the image.
+// runRestic runs a container of the backup image in a user namespace, and returns the image.
 func (th *testHost) runRestic() *localv1.Image {
 	th.t.Helper()
 	_, printed := th.run(private(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: backupspec.Image, Command: []string{backupspec.ResticFile, "version"}}}))

@@ -53,7 +53,7 @@ func completePlugin(s exec.Spec, tmpl *modelv1.TaskTemplate) error {
 		if err := volumespec.ValidateCSIDriver(c.GetCsiNode()); err != nil {
 			return err
 		}
-		if len(tmpl.GetNetworks()) > 0 || containerspec.HasPrivateUsers(tmpl) {
+		if len(tmpl.GetNetworks()) > 0 || containerspec.HasUserNamespace(tmpl) {
 			return errors.New("a node plugin needs the network and the users of its host")
 		}
 		c.Hostname = orDefault(c.GetHostname(), s.NodeHostname) // some drivers make it their id of the node

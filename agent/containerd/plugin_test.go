@@ -37,7 +37,7 @@ func TestCSIContainers(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, csiHost){
 		"the mount of a node plugin reaches the host and outlives it": mountOutlivesPlugin,
 		"the processes of a node plugin are listed and ended":         pluginProcessesEnd,
-		"a controller with private users can create its socket":       controllerWritesToItsDirectory,
+		"a controller in a user namespace can create its socket":      controllerWritesToItsDirectory,
 		"the task of a team gets no rights of a plugin":               teamRunsNoPlugin,
 		"the user of an image can write to a new volume":              userWritesToNewVolume,
 		"a held task needs no volume":                                 heldTaskNeedsNoVolume,

@@ -99,7 +99,7 @@ type Config struct {
 	Volumes exec.Volumes
 	// Devices are patterns for the devices of the host that containers may get, see package devices.
 	Devices []string
-	// UsernsIDs are the ids for containers with private users. Zero means userns.DefaultPool.
+	// UsernsIDs are the ids for containers with user namespaces. Zero means userns.DefaultPool.
 	UsernsIDs userns.Pool
 	// GenericResources are the amounts of the resources that the operator defines, by kind.
 	GenericResources map[string]int64

@@ -29,7 +29,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A container with private users joins a user namespace that the agent creates together with its network namespace. Its image,
+// With "--userns private", a container joins a user namespace that the agent creates together with its network namespace. Its image,
 // volumes and bind mounts are id-mapped, so their files have the same owners on the disk as without that namespace.
 //
 // The container's root owns each file of root in an id-mapped mount, and with SYS_ADMIN it can make a read-only mount writable.
@@ -50,16 +50,16 @@ func (r *Runtime) procDir(container string) string {
 
 // allocateIDs returns the ids of a new container, which include named; nil if it has the users of the host.
 func (c *controller) allocateIDs(ctx context.Context, tmpl *modelv1.TaskTemplate, named []uint32) (idmap.Map, error) {
-	if !containerspec.HasPrivateUsers(tmpl) {
+	if !containerspec.HasUserNamespace(tmpl) {
 		return nil, nil
 	}
 	if len(tmpl.GetNetworks()) == 0 {
-		return nil, errors.New("private users need a network of the container; " + useHostUsers)
+		return nil, errors.New("a container with a user namespace cannot use the network of the host; " + useHostUsers)
 	}
 	if fault, err := c.usernsFault(ctx); err != nil {
 		return nil, err
 	} else if fault != "" { // the managers place no such task here, unless the fault is new
-		return nil, errors.New("this node cannot run containers with private users: " + fault)
+		return nil, errors.New("this node cannot run containers with user namespaces: " + fault)
 	}
 	return c.ranges.Allocate(c.spec.Task, named)
 }
@@ -81,9 +81,10 @@ func namedIDs(tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (ids []uint
 	return ids
 }
 
-// namespaceCreator returns the function that creates the namespaces of a container with private users, and nil for another one.
+// namespaceCreator returns the function that creates the namespaces of a container with a user namespace.
+// For any other container it returns nil.
 func (c *controller) namespaceCreator() (exec.NamespaceCreator, error) {
-	if !containerspec.HasPrivateUsers(c.spec.Template) {
+	if !containerspec.HasUserNamespace(c.spec.Template) {
 		return nil, nil
 	}
 	ids := c.ranges.Of(c.spec.Task)
@@ -156,7 +157,7 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume, 
 func checkExecutableByAll(program string) error {
 	info, err := os.Stat(program)
 	if err == nil && info.Mode()&0o001 == 0 {
-		return fmt.Errorf("with private users, every user must be allowed to run the node's ctl; on the node, run: chmod o+x %s", shell.Quote(program))
+		return fmt.Errorf("a container with a user namespace needs a ctl on the node that every user may run; on the node, run: chmod o+x %s", shell.Quote(program))
 	}
 	return err
 }
@@ -178,7 +179,7 @@ func limitPingGroups(sysctls map[string]string, ids idmap.Map) {
 func checkUser(ids idmap.Map, user specs.User) error {
 	for _, x := range append([]uint32{user.UID, user.GID}, user.AdditionalGids...) {
 		if _, has := ids.ToHost(x); !has {
-			return fmt.Errorf("user or group %d is above %d: with private users, the service must name its number in --user or --group", x, userns.LowIDs-1)
+			return fmt.Errorf("user or group %d is above %d: with a user namespace, the service must name this number in --user or --group", x, userns.LowIDs-1)
 		}
 	}
 	return nil
@@ -209,9 +210,9 @@ func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
 	return err
 }
 
-// mountProc mounts the /proc of a guard for a container with private users that is about to start.
+// mountProc mounts the /proc of a guard for a container that has a user namespace and is about to start.
 func (c *controller) mountProc(ctx context.Context) error {
-	if !c.spec.Exclusive || !containerspec.HasPrivateUsers(c.spec.Template) {
+	if !c.spec.Exclusive || !containerspec.HasUserNamespace(c.spec.Template) {
 		return nil
 	}
 	return userns.MountProc(ctx, c.cfg.Guards.Namespace(c.spec.Task), c.procDir(c.ContainerID()))

@@ -13,7 +13,7 @@ import (
 	"github.com/skep-project/skep/agent/userns"
 )
 
-// usernsFault returns why this host cannot run containers with private users, or "". It tries the features and compares no
+// usernsFault returns why this host cannot run containers with user namespaces, or "". It tries the features and compares no
 // versions. After one success it does not try again.
 func (r *Runtime) usernsFault(ctx context.Context) (string, error) {
 	if r.hasUserns.Load() {

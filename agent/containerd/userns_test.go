@@ -46,8 +46,8 @@ func (th *testHost) hostUser(t *testing.T, spec exec.Spec) uint32 {
 	return ownerOf(t, fmt.Sprintf("/proc/%d", th.containerPID(spec)))
 }
 
-// TestPrivateUsers shares one containerd among its parts, because a start takes seconds.
-func TestPrivateUsers(t *testing.T) {
+// TestUserNamespaces shares one containerd among its parts, because a start takes seconds.
+func TestUserNamespaces(t *testing.T) {
 	if containerdtest.RanInOpenRoot(t) {
 		return
 	}
@@ -143,7 +143,7 @@ func seesTheSame(t *testing.T, th *testHost) {
 		th.must(c.Remove(th.ctx))
 	}
 	if printed[0] != printed[1] || !strings.Contains(printed[1], "s3cret\nsame\n") || !strings.HasSuffix(printed[1], "1000:1001\ns3cret\n") {
-		t.Errorf("with the users of the host:\n%s\nwith private users:\n%s", printed[0], printed[1])
+		t.Errorf("without a user namespace:\n%s\nwith a user namespace:\n%s", printed[0], printed[1])
 	}
 }
 

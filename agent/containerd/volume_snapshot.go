@@ -93,8 +93,8 @@ func (r *snapshotRun) takeAll(ctx context.Context, tmpl *modelv1.TaskTemplate) e
 		return fmt.Errorf("snapshot of %s: %w", strings.Join(volumesOf(frozen), ", "), err)
 	}
 	var fit bool
-	if r.report.HighIDs, fit = r.ids.List(); !fit && containerspec.HasPrivateUsers(tmpl) {
-		return fmt.Errorf("the files of the snapshot name more than %d users and groups above %d, which private users cannot map; %s",
+	if r.report.HighIDs, fit = r.ids.List(); !fit && containerspec.HasUserNamespace(tmpl) {
+		return fmt.Errorf("the files of the snapshot name more than %d users and groups above %d, and a user namespace cannot map so many; %s",
 			userns.MaxHighIDs, userns.LowIDs-1, useHostUsers)
 	}
 	return r.claims.Complete(r.spec.Task, r.report)

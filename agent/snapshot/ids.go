@@ -11,7 +11,7 @@ import (
 	"github.com/skep-project/skep/agent/userns"
 )
 
-// HighIDs collects the users and groups of files that a container with private users lacks by default. The zero value is empty.
+// HighIDs collects the file owners, both users and groups, that a user namespace does not map by default. The zero value is empty.
 type HighIDs struct{ sorted []uint32 }
 
 // List returns the ids in ascending order. It returns nil and false if there are more than [userns.MaxHighIDs].

@@ -119,7 +119,7 @@ func (r *Ranges) reserve(task id.ID, high []uint32) (idmap.Map, error) {
 		r.byTask[task] = m
 		return m, nil
 	}
-	return nil, fmt.Errorf("%d containers with private users take all ids of this node; see --userns-ids of the daemon: %w", len(taken), errdefs.ErrResourceExhausted)
+	return nil, fmt.Errorf("the user namespaces of %d containers take all ids of this node; see --userns-ids of the daemon: %w", len(taken), errdefs.ErrResourceExhausted)
 }
 
 func (r *Ranges) write(task id.ID, m idmap.Map) error {

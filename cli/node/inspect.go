@@ -143,7 +143,7 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 	det.Field("Engine Version", d.GetVersion())
 	det.Field("Runtime", d.GetRuntime())
 	if fault := d.GetUsernsFault(); fault != "" {
-		det.Field("Private Users", "not possible: "+fault)
+		det.Field("User Namespaces", "not possible: "+fault)
 	}
 	if d.GetSelinux() {
 		det.Field("SELinux", selinux.Notice)

@@ -59,7 +59,7 @@ type resources struct {
 type engine struct {
 	EngineVersion string
 	Runtime       string `json:",omitempty"`
-	// UsernsFault is the reason why the node cannot run containers with private users.
+	// UsernsFault is the reason why the node cannot run containers with user namespaces.
 	UsernsFault string `json:",omitempty"`
 	// SELinux is true on a host with SELinux, which does not confine the containers.
 	SELinux bool `json:",omitempty"`

@@ -146,7 +146,7 @@ func newContainer(t *modelv1.TaskTemplate) containerSpec {
 		Healthcheck: newHealthcheck(c.GetHealth()),
 		DNSConfig:   dnsConfig{c.GetDns().GetNameservers(), c.GetDns().GetSearch(), c.GetDns().GetOptions()},
 	}
-	if containerspec.HasPrivateUsers(t) {
+	if containerspec.HasUserNamespace(t) {
 		out.UsernsMode = containerspec.UsernsName(c.GetUserns())
 	}
 	for _, r := range t.GetSecrets() {

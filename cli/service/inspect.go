@@ -130,7 +130,7 @@ func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 		det.Field("User", c.GetUser())
 		det.Field("CSI Node", c.GetCsiNode())
 		det.Field("CSI Controller", c.GetCsiController())
-		if containerspec.HasPrivateUsers(t) {
+		if containerspec.HasUserNamespace(t) {
 			det.Field("User Namespace", containerspec.UsernsName(c.GetUserns()))
 		}
 		if noNewPrivileges(t) {

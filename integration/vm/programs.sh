@@ -1,5 +1,5 @@
 #!/bin/bash
-# programs.sh N runs nginx, PostgreSQL and Redis, as integration/lab/programs has them, with private users on the new machine N.
+# programs.sh N runs nginx, PostgreSQL and Redis, as integration/lab/programs has them, with user namespaces on the new machine N.
 # It prints "ok" or "NOT OK" for each check, and exits with the number of failed checks (at most 99).
 # "machine.sh net up" must have run.
 cd "$(dirname "$(realpath "$0")")"; n=${1:-1}
@@ -7,7 +7,7 @@ cd "$(dirname "$(realpath "$0")")"; n=${1:-1}
 T=600
 # is_private PROGRAM: its first process has a private id, AppArmor's profile and the cgroup of a task.
 is_private() {
-	must "$1 runs with private users under AppArmor and cgroup v2" "set -ex; p=\$(pgrep -ox $1); [ \$(stat -c %u /proc/\$p) -ge 2000300000 ]
+	must "$1 runs in a user namespace under AppArmor and cgroup v2" "set -ex; p=\$(pgrep -ox $1); [ \$(stat -c %u /proc/\$p) -ge 2000300000 ]
 		grep -x 'skep-default (enforce)' /proc/\$p/attr/current; grep '^0::/skep/' /proc/\$p/cgroup"
 }
 sql() { echo "ctl exec db.1 psql -U postgres -Atc '$1'"; }
@@ -16,7 +16,7 @@ add_rows=$(sql 'INSERT INTO orders SELECT generate_series(1, 1000)')
 
 start_new "$n" || exit 99
 echo "--      booted in $SECONDS s"
-must 'creates a swarm with private users' 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep &&
+must 'creates a swarm with user namespaces by default' 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep &&
 	ctl swarm init --default-userns private && ctl network create shop'
 
 must 'nginx starts with a config, a secret and a published port' "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=shop -keyout - -out - | ctl secret create web.pem - &&
@@ -35,7 +35,7 @@ must "PostgreSQL writes rows with the users of the host" "printf password | ctl 
 	--secret db-password --env POSTGRES_PASSWORD_FILE=/run/secrets/db-password --mount type=volume,source=db,target=/var/lib/postgresql/data,volume-opt=pin=true \
 	--health-cmd 'pg_isready -h 127.0.0.1 -U postgres' --health-start-interval 3s --health-start-period 10m --stop-grace-period 1m --update-monitor 1s postgres:17 &&
 	$(sql 'CREATE TABLE orders (id int)') && $add_rows"
-must 'it gets private users, and writes more' "ctl service update -q --userns private db && $add_rows"
+must 'it gets a user namespace, and writes more' "ctl service update -q --userns private db && $add_rows"
 is_private postgres
 ./machine.sh off "$n" && rm -f "ssh$n" && ./machine.sh up "$n" && ./machine.sh wait "$n" || exit 99
 until_vm 'it starts after a power cut' 'ctl exec db.1 pg_isready -h 127.0.0.1' 300

@@ -20,8 +20,8 @@ func UsernsName(mode modelv1.Userns) string {
 	return "host"
 }
 
-// HasPrivateUsers reports whether the containers of t have a user namespace.
-func HasPrivateUsers(t *modelv1.TaskTemplate) bool {
+// HasUserNamespace reports whether the containers of t have their own user namespace.
+func HasUserNamespace(t *modelv1.TaskTemplate) bool {
 	return t.GetContainer().GetUserns() == modelv1.Userns_USERNS_PRIVATE
 }
 

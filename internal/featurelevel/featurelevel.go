@@ -39,7 +39,7 @@ const (
 	// the removal of gone nodes, and scheduled backups.
 	Third uint32 = 3
 	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
-	// private users, trusted images, identities of services and the schedule for root rotations.
+	// user namespaces, trusted images, identities of services and the schedule for root rotations.
 	Fourth uint32 = 4
 	// Fifth is the level of version 0.3 (commits 6ba5c21e and b260977a). docs/upgrade.md lists what it adds.
 	Fifth uint32 = 5

@@ -51,7 +51,7 @@ func (f *findings) plugin(spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
 		f.Check(spec.GetGlobal() != nil, "csi-node: a node plugin runs once on each node; want mode global")
 		f.Check(!StartsFirst(spec), "order start-first: a node runs one node plugin of a driver at a time; want stop-first")
 		f.Check(len(t.GetNetworks()) == 0, "csi-node: a node plugin uses the network of its host; omit the networks")
-		f.Check(!containerspec.HasPrivateUsers(t), "csi-node: a node plugin needs the users of its host; want userns host")
+		f.Check(!containerspec.HasUserNamespace(t), "csi-node: a node plugin needs the users of its host; want userns host")
 	}
 }
 

@@ -110,7 +110,7 @@ func (e *extractor) mapOwner(h *tar.Header) error {
 	uid, hasUser := e.ids.ToHost(uint32(h.Uid))
 	gid, hasGroup := e.ids.ToHost(uint32(h.Gid))
 	if !hasUser || !hasGroup || uint64(h.Uid|h.Gid) > math.MaxUint32 {
-		return fmt.Errorf("the private users of the container do not include its owner %d:%d; copy it without --archive", h.Uid, h.Gid)
+		return fmt.Errorf("the user namespace of the container does not map its owner %d:%d; copy it without --archive", h.Uid, h.Gid)
 	}
 	h.Uid, h.Gid = int(uid), int(gid)
 	return nil

@@ -98,7 +98,7 @@ func Allows(team *modelv1.TeamSpec, kind AllowKind, value string) bool {
 	return slices.Contains(team.GetAllow(), string(kind)+"="+value)
 }
 
-// AllowsHostUsers reports whether the containers of a team may run without private users.
+// AllowsHostUsers reports whether the containers of a team may run without a user namespace.
 func AllowsHostUsers(team *modelv1.TeamSpec) bool { return Allows(team, AllowUserns, "host") }
 
 // CommonHost returns a host name or wildcard that both teams may use, or "".

@@ -181,11 +181,11 @@ func (c *Check) placement(p *modelv1.Placement) {
 	}
 }
 
-// HostUsers begins the violation of a template without private users.
+// HostUsers begins the violation of a template without a user namespace.
 const HostUsers = "the users of the host"
 
 func (c *Check) users(t *modelv1.TaskTemplate) {
-	if containerspec.HasPrivateUsers(t) || len(t.GetNetworks()) == 0 { // no admin can allow the network of the host
+	if containerspec.HasUserNamespace(t) || len(t.GetNetworks()) == 0 { // no admin can allow the network of the host
 		return
 	}
 	what := HostUsers

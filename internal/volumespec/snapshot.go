@@ -45,7 +45,7 @@ type SnapshotReport struct {
 	Pause time.Duration `json:"pause_ns"`
 	// Space is the number of bytes that the snapshots do not share with their volumes.
 	Space int64 `json:"space"`
-	// HighIDs are the users and groups above 65535 that the files name. A container with private users must map them.
+	// HighIDs are the users and groups above 65535 that the files name. The user namespace of a container must map them.
 	HighIDs []uint32 `json:"high_ids,omitempty"`
 	// Mismatched has the targets of the mounts whose snapshots come from a command, and do not share a file with their volume.
 	Mismatched []string `json:"mismatched,omitempty"`

@@ -12,7 +12,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// chooseUserns decides whether the containers have private users. Only the default of a new service gives way to a setting that
+// chooseUserns decides whether the containers get user namespaces. Only the default of a new service gives way to a setting that
 // needs the users of the host, so that an update never weakens a service by itself.
 func (a *admission) chooseUserns() error {
 	if a.template == nil {
@@ -23,13 +23,13 @@ func (a *admission) chooseUserns() error {
 	c.Userns = containerspec.StoredUserns(c.GetUserns(), a.presentUserns())
 	conflict := clustervolumes.UsernsConflict(a.tx.Snapshot, &modelv1.Service{Id: a.svc.GetId(), Spec: a.spec}, a.template)
 	switch {
-	case conflict == "" || !containerspec.HasPrivateUsers(a.template):
+	case conflict == "" || !containerspec.HasUserNamespace(a.template):
 		return nil
-	case a.needsPrivateUsers(): // checkTeamRules refuses the users of the host, and names all that an admin must allow
+	case a.needsUserNamespace(): // checkTeamRules refuses the users of the host, and names all that an admin must allow
 	case byDefault:
-		a.warnings = append(a.warnings, fmt.Sprintf("service %s has the users of the host, because %s does not work with private users", a.name, conflict))
+		a.warnings = append(a.warnings, fmt.Sprintf("service %s has the users of the host, because %s does not work with user namespaces", a.name, conflict))
 	default:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: %s does not work with private users", a.name, conflict),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: %s does not work with user namespaces", a.name, conflict),
 			`use "--userns host", in a stack file "userns_mode: host"`)
 	}
 	c.Userns = modelv1.Userns_USERNS_UNSPECIFIED
@@ -41,12 +41,12 @@ func (a *admission) presentUserns() modelv1.Userns {
 	switch {
 	case a.old != nil:
 		return a.running.GetContainer().GetUserns()
-	case a.needsPrivateUsers():
+	case a.needsUserNamespace():
 		return modelv1.Userns_USERNS_PRIVATE
 	}
 	return a.tx.Cluster().GetSpec().GetDefaultUserns()
 }
 
-func (a *admission) needsPrivateUsers() bool {
+func (a *admission) needsUserNamespace() bool {
 	return a.team != nil && !teamspec.AllowsHostUsers(a.team.GetSpec())
 }

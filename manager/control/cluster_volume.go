@@ -42,7 +42,7 @@ func (a *admission) prepareNodePlugin() error {
 	if c.GetCsiNode() == "" || a.running.GetContainer().GetCsiNode() != "" {
 		return nil
 	}
-	if c.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED || containerspec.HasPrivateUsers(a.running) {
+	if c.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED || containerspec.HasUserNamespace(a.running) {
 		c.Userns = modelv1.Userns_USERNS_HOST
 	}
 	host := []*controlv1.NetworkRef{{Ref: clusterspec.HostNetwork}}

@@ -27,7 +27,7 @@ const silentNode = "does not answer, so its volumes are unknown"
 // remedies has hints for the obstacles that most adoptions meet.
 var remedies = []struct{ obstacle, hint string }{
 	{teamspec.NoMemoryLimit, "set a limit with: ctl service update --limit-memory SIZE SERVICE"},
-	{teamspec.HostUsers, "give private users with: ctl service update --userns private SERVICE"},
+	{teamspec.HostUsers, "turn on user namespaces with: ctl service update --userns private SERVICE"},
 	{teams.Unsatisfied, "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
 	{silentNode, "wait for a node that is down, or remove it: ctl node rm --force NODE"},
 }

@@ -24,7 +24,7 @@ const (
 	Faulty // the node has a condition
 	OldVersion
 	NoNetworks
-	NoUserns // the node cannot run containers with private users
+	NoUserns // the node cannot run containers with user namespaces
 	NoEncryption
 	NoIPv4
 	Unreadable

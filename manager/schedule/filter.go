@@ -93,10 +93,10 @@ var filters = []*filter{
 	},
 	{
 		cause:   NoUserns,
-		refuses: func(s *nodeLoad, g *Group) bool { return g.PrivateUsers && s.UsernsFault != "" },
+		refuses: func(s *nodeLoad, g *Group) bool { return g.UserNamespace && s.UsernsFault != "" },
 		words: func(_ *Group, refused []*nodeLoad) string {
 			return countEach(refused, func(s *nodeLoad) string { return s.UsernsFault }, func(fault string) (one, many string) {
-				fault = "cannot run containers with private users: " + cutCause(fault)
+				fault = "cannot run containers with user namespaces: " + cutCause(fault)
 				return fault, fault
 			})
 		},

@@ -378,13 +378,13 @@ func TestTasksWithNetworksNeedANodeThatCanConnectThem(t *testing.T) {
 	}
 }
 
-func TestPrivateUsersNeedANodeThatCanMapOwners(t *testing.T) {
+func TestAUserNamespaceNeedsANodeThatCanMapOwners(t *testing.T) {
 	t.Parallel()
 	nodes := []Node{NodeOf(&modelv1.Node{
 		Id: nodeN(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}, Description: &modelv1.NodeDescription{UsernsFault: "runc is old"},
 	})}
 	for mode, want := range map[modelv1.Userns]string{
-		modelv1.Userns_USERNS_UNSPECIFIED: "", modelv1.Userns_USERNS_PRIVATE: "no suitable node among 1 (1 cannot run containers with private users: runc is old)",
+		modelv1.Userns_USERNS_UNSPECIFIED: "", modelv1.Userns_USERNS_PRIVATE: "no suitable node among 1 (1 cannot run containers with user namespaces: runc is old)",
 	} {
 		if got := NewBoard(nodes).Place(must(t, &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Userns: mode}}, web), 1).Reason; got != want {
 			t.Errorf("%v: reason %q, want %q", mode, got, want)

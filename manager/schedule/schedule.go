@@ -47,7 +47,7 @@ type Node struct {
 	Cloned bool
 	// NetworkFault is true if the node cannot connect containers to networks.
 	NetworkFault bool
-	// UsernsFault is the reason why the node cannot run containers with private users, or "".
+	// UsernsFault is the reason why the node cannot run containers with user namespaces, or "".
 	UsernsFault string
 	// Encrypts is true if the node can encrypt the packets of networks.
 	Encrypts bool
@@ -148,8 +148,8 @@ type Group struct {
 	FeatureLevel uint32
 	// Networks is true if the tasks connect to networks.
 	Networks bool
-	// PrivateUsers is true if the containers have a user namespace.
-	PrivateUsers bool
+	// UserNamespace is true if the containers have their own user namespace.
+	UserNamespace bool
 	// Encrypted is true if nodes must encrypt the packets of networks. It is a setting of the
 	// cluster, so GroupOf leaves it false.
 	Encrypted bool
@@ -202,13 +202,13 @@ func ReservationOf(t *modelv1.TaskTemplate) Resources {
 func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, error) {
 	t := r.GetTemplate()
 	g := Group{
-		Service:      service,
-		FeatureLevel: r.GetFeatureLevel(),
-		Networks:     len(t.GetNetworks()) > 0,
-		PrivateUsers: containerspec.HasPrivateUsers(t),
-		Reserve:      ReservationOf(t),
-		MaxPerNode:   t.GetPlacement().GetMaxReplicasPerNode(),
-		Platforms:    t.GetPlacement().GetPlatforms(),
+		Service:       service,
+		FeatureLevel:  r.GetFeatureLevel(),
+		Networks:      len(t.GetNetworks()) > 0,
+		UserNamespace: containerspec.HasUserNamespace(t),
+		Reserve:       ReservationOf(t),
+		MaxPerNode:    t.GetPlacement().GetMaxReplicasPerNode(),
+		Platforms:     t.GetPlacement().GetPlatforms(),
 	}
 	if team != nil { // older agents do not separate teams
 		g.FeatureLevel = max(g.FeatureLevel, featurelevel.Fourth)

@@ -89,7 +89,7 @@ func Start(t testing.TB) *Host {
 	// Not t.TempDir, because the path of a socket must be short.
 	dir, err := os.MkdirTemp("", "skep")
 	if err == nil {
-		err = os.Chmod(dir, 0o711) //nolint:gosec // search only, for containers with private users
+		err = os.Chmod(dir, 0o711) //nolint:gosec // search only, for containers with user namespaces
 	}
 	if err != nil {
 		t.Fatal(err)

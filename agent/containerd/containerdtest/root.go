@@ -12,8 +12,8 @@ import (
 
 const ownMountsEnv = "SKEP_TEST_OWN_MOUNTS"
 
-// RanInOpenRoot prepares a test of containers with private users. If they cannot search the root directory of this machine, it
-// runs the test in a process with another one and returns true. The caller must then return.
+// RanInOpenRoot prepares a test of containers with user namespaces. If such containers cannot search the root directory of this
+// machine, it runs the test in a process with another root directory and returns true. The caller must then return.
 func RanInOpenRoot(t *testing.T) bool {
 	t.Helper()
 	Binaries(t)

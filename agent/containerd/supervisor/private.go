@@ -131,7 +131,7 @@ func (s *Supervisor) lock() (unlock func(), err error) {
 			return nil, err
 		}
 	}
-	// Containers with private users reach their root directory through it, whatever the umask is.
+	// Containers with user namespaces reach their root directory through RunDir, whatever the umask is.
 	if err := os.Chmod(s.cfg.RunDir, 0o711); err != nil { //nolint:gosec // search only
 		return nil, err
 	}

@@ -143,7 +143,7 @@ func howItRuns(s *state.Service) []setting {
 
 // users returns "" for the users of the host, which most services have.
 func users(t *modelv1.TaskTemplate) string {
-	if containerspec.HasPrivateUsers(t) {
+	if containerspec.HasUserNamespace(t) {
 		return "Private"
 	}
 	return ""

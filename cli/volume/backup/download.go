@@ -120,7 +120,7 @@ func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
 		mounts = append(mounts, m)
 	}
 	t := r.template(backupspec.Task{Action: backupspec.Restore, Backup: r.backup.ID}, r.node.GetId(), mounts)
-	for _, x := range r.backup.HighIDs { // a container with private users has only the high ids that it names
+	for _, x := range r.backup.HighIDs { // a user namespace maps only the high ids that its container names
 		t.Container.Groups = append(t.Container.Groups, strconv.FormatUint(uint64(x), 10))
 	}
 	return t

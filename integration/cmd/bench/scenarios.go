@@ -93,7 +93,7 @@ var scenarios = []scenario{
 		oneAmongMany: none, oneAmongMany + ", containerd's own client": none, oneAmongMany + ", against containerd's own client": atMost(1.3)}},
 	{name: "memory", managers: 1, agents: 1, replicas: 50, kind: labHosts, setup: hosts, measure: nodeMemory, rows: map[string]target{
 		managerMemory: none, workerMemory: none, containerMemory: none}},
-	{name: "userns", managers: 1, agents: 2, replicas: 20, kind: labHosts, setup: hosts, measure: privateUsers, rows: map[string]target{
+	{name: "userns", managers: 1, agents: 2, replicas: 20, kind: labHosts, setup: hosts, measure: userNamespaces, rows: map[string]target{
 		startCPU + "host": none, startCPU + "private": none, privateAgainstHost: atMost(1.25)}},
 	{name: "address-check", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: addressCheck, rows: map[string]target{
 		checkedRequests: none, uncheckedRequests: none, addressCheckCost: atMost(1.05)}},

@@ -16,9 +16,9 @@ const (
 	privateAgainstHost = "private against host"
 )
 
-// privateUsers starts real containers in both modes, in turns. It counts the processor time of the whole machine, because
-// containerd, its shims and runc do most of the work.
-func privateUsers(ctx context.Context, env *environment) error {
+// userNamespaces starts real containers with and without user namespaces, in turns.
+// It counts the processor time of the whole machine, because containerd, its shims and runc do most of the work.
+func userNamespaces(ctx context.Context, env *environment) error {
 	cc, err := env.hosts.Members[0].Dial()
 	if err != nil {
 		return err

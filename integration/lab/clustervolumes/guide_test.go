@@ -54,7 +54,7 @@ func TestPostgreSQLKeepsItsRows(t *testing.T) {
 	s.startDriver()
 	s.do("ctl node update --availability pause m1")
 	s.step("through the guide", wholeGuide)
-	s.step("with private users through a drain", privateUsers)
+	s.step("with a user namespace through a drain", withUserNamespace)
 }
 
 // wholeGuide leaves out NFS, which lab hosts lack.
@@ -88,7 +88,7 @@ func wholeGuide(s *swarm) {
 	s.wantDeleted(untagged)
 }
 
-func privateUsers(s *swarm) {
+func withUserNamespace(s *swarm) {
 	s.createVolume("private", "")
 	s.do("ctl service create" + quickly + "--name private --exclusive --userns private --env POSTGRES_HOST_AUTH_METHOD=trust " +
 		"--mount type=cluster,source=private,target=/var/lib/postgresql/data postgres:17")

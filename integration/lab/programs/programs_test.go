@@ -76,7 +76,7 @@ func TestPrograms(t *testing.T) {
 		{"a web server is updated without a failed request", updateWebServer},
 		{"a web server gets a new certificate, or keeps the former one", rotateCertificate},
 		{"a database keeps every confirmed row when its host loses power", powerFailure},
-		{"a database keeps every row with private users, on another host, and back", privateDatabase},
+		{"a database keeps every row with a user namespace, on another host, and back", privateDatabase},
 		{"a database and its client get a new password", changePassword},
 		{"a database is restored from a backup", restoreBackup},
 		{"a pull shows its progress, and the keys of redis outlive their task", keepCache},

@@ -119,8 +119,8 @@ func checkWriter(u use, v *modelv1.ClusterVolume, t *modelv1.TaskTemplate) error
 	switch {
 	case v.GetSpec().GetFailover() && u.mayOutliveLease():
 		return refuse("mount the volume readonly, or create the service with --exclusive", "volume %s has failover, so only exclusive services may write to it", u.volume)
-	case needsHostUsers(u, v) && containerspec.HasPrivateUsers(t):
-		return refuse(`use "--userns host", in a stack file "userns_mode: host"`, "%s does not work with private users", writableMulti)
+	case needsHostUsers(u, v) && containerspec.HasUserNamespace(t):
+		return refuse(`use "--userns host", in a stack file "userns_mode: host"`, "%s does not work with user namespaces", writableMulti)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func TestAServiceMustFitItsVolumes(t *testing.T) {
 			{"start-first", writes("disk"), startFirst},
 			{"start-first", writes("disk"), "spec {rollback {order: UPDATE_ORDER_START_FIRST}}"},
 			{"only exclusive services", writes("safe")},
-			{"scope multi does not work with private users", writes("share"), private},
+			{"scope multi does not work with user namespaces", writes("share"), private},
 		} {
 			if err := w.service(fmt.Sprint("s", i), row[1:]...); (err == nil) != (row[0] == "") || !strings.Contains(fmt.Sprint(err), row[0]) {
 				w.Errorf("%q: got %v, want %q", row[1:], err, row[0])
@@ -136,8 +136,8 @@ func TestTheDefaultsOfTheSwarmGiveWayToNodePluginsAndSharedVolumes(t *testing.T)
 		w.must(w.change("later", container(`csi_node: "b"`)))
 		for name, want := range map[string]string{"web": "1 false", "node": "0 false", "api": "1 true", "later": "0 false"} {
 			tpl := w.View(name).GetTemplate()
-			if got := fmt.Sprint(len(tpl.GetNetworks()), containerspec.HasPrivateUsers(tpl)); got != want {
-				w.Errorf("networks and private users of %s: got %s, want %s", name, got, want)
+			if got := fmt.Sprint(len(tpl.GetNetworks()), containerspec.HasUserNamespace(tpl)); got != want {
+				w.Errorf("networks and user namespace of %s: got %s, want %s", name, got, want)
 			}
 		}
 		w.WantRefusal(w.service("asks", global, private, container(`csi_node: "c"`)), errdefs.IsInvalidArgument, "users of its host", "")

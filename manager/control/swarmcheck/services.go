@@ -105,7 +105,7 @@ func capabilities(t *modelv1.TaskTemplate) (detail string, flags []string) {
 }
 
 func hostUsers(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate) (detail string, flags []string) {
-	if containerspec.HasPrivateUsers(t) || t.GetContainer().GetCsiNode() != "" {
+	if containerspec.HasUserNamespace(t) || t.GetContainer().GetCsiNode() != "" {
 		return "", nil
 	}
 	if conflict := clustervolumes.UsernsConflict(snap, svc, t); conflict != "" {
@@ -124,7 +124,7 @@ func ifNodesHaveUserns(check func(*store.Snapshot) weaknesses) func(*store.Snaps
 			}
 		}
 		for _, w := range found {
-			w.Detail, w.Commands = w.GetDetail()+"; no node can run private users: "+fault, nil
+			w.Detail, w.Commands = w.GetDetail()+"; no node can run containers with user namespaces: "+fault, nil
 		}
 		return found
 	}

@@ -142,7 +142,7 @@ func TestAWithdrawnPortIsFreeWithTheRollbackThatHadIt(t *testing.T) {
 func TestAnUpdateWithoutLimitsKeepsThoseOfTheService(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.must(w.service(w.Server, "shop_db", `networks {ref: "isolated"} template {limits {memory_bytes: 6442450944}}`, privateUsers))
+	w.must(w.service(w.Server, "shop_db", `networks {ref: "isolated"} template {limits {memory_bytes: 6442450944}}`, privateUserns))
 	w.must(w.team("shop", ""))
 	w.must(nil, w.Update("shop_db", func(r *controlv1.UpdateServiceRequest) { r.Template.Limits = nil }))
 	if got := w.View("shop_db").GetTemplate().GetLimits(); got.GetMemoryBytes() != 6<<30 || got.GetPids() != 4096 {

@@ -87,7 +87,7 @@ func TestACommandKeepsAScheduleAndProposesNothingThatNoNodeCanRun(t *testing.T) 
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: old}})
 	}
 	w.wantWeaknesses("backup", "swarm: no scheduled backup was saved; the daemon of a manager needs --backup-command [ctl swarm update --backup-every 1h0m0s]")
-	w.wantWeaknesses("default-userns", "swarm: the default is --userns host; no node can run private users: runc is old []")
+	w.wantWeaknesses("default-userns", "swarm: the default is --userns host; no node can run containers with user namespaces: runc is old []")
 	w.wantWeaknesses("host-files", "")
 }
 

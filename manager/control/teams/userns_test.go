@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	hostUsers    = `template {container {userns: USERNS_HOST}} networks {ref: "isolated"}`
-	privateUsers = `template {container {userns: USERNS_PRIVATE}}`
+	hostUsers     = `template {container {userns: USERNS_HOST}} networks {ref: "isolated"}`
+	privateUserns = `template {container {userns: USERNS_PRIVATE}}`
 )
 
-func (w *world) wantPrivateUsers(service string, want bool) {
+func (w *world) wantUserNamespace(service string, want bool) {
 	w.Helper()
-	if got := containerspec.HasPrivateUsers(w.View(service).GetTemplate()); got != want {
-		w.Errorf("%s has private users: %v, want %v", service, got, want)
+	if got := containerspec.HasUserNamespace(w.View(service).GetTemplate()); got != want {
+		w.Errorf("%s has a user namespace: %v, want %v", service, got, want)
 	}
 }
 
@@ -35,12 +35,12 @@ func (w *world) setDefaultUserns(mode modelv1.Userns) {
 	w.must(w.UpdateCluster(w.Ctx(), req))
 }
 
-func TestATeamHasPrivateUsersUnlessAnAdminAllowsThoseOfTheHost(t *testing.T) {
+func TestATeamHasUserNamespacesUnlessAnAdminAllowsThatOfTheHost(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must(w.team("shop", `allow: "cap=SYS_NICE"`))
 	w.must(w.service(w.as("shop"), "shop_a", ""))
-	w.wantPrivateUsers("shop_a", true)
+	w.wantUserNamespace("shop_a", true)
 	_, err := w.service(w.as("shop"), "shop_b", hostUsers)
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "the users of the host", "--allow userns=host")
 	_, err = w.service(w.as("shop"), "shop_b", `template {container {cap_add: "SYS_NICE"}}`)
@@ -49,7 +49,7 @@ func TestATeamHasPrivateUsersUnlessAnAdminAllowsThoseOfTheHost(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "the users of the host", "--allow userns=host")
 	w.must(w.updateTeam("shop", `allow: "userns=host"`))
 	w.must(w.service(w.as("shop"), "shop_b", hostUsers))
-	w.wantPrivateUsers("shop_b", false)
+	w.wantUserNamespace("shop_b", false)
 }
 
 func TestATeamAdoptsNoServiceWithTheUsersOfTheHost(t *testing.T) {
@@ -73,13 +73,13 @@ func TestTheDefaultAppliesOnlyToNewServices(t *testing.T) {
 		w.must(nil, w.Update(name, func(r *controlv1.UpdateServiceRequest) {
 			r.Template.Container.Userns, r.Template.Container.Env = modelv1.Userns_USERNS_UNSPECIFIED, []string{"A=1"}
 		}))
-		w.wantPrivateUsers(name, want)
+		w.wantUserNamespace(name, want)
 	}
 	err := w.Update("new", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.CapAdd = []string{"SYS_TIME"} })
-	w.WantRefusal(err, errdefs.IsInvalidArgument, "the capability SYS_TIME does not work with private users", "--userns host")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "the capability SYS_TIME does not work with user namespaces", "--userns host")
 }
 
-func TestEachConflictRefusesPrivateUsersButNotTheirDefault(t *testing.T) {
+func TestEachConflictRefusesAUserNamespaceUnlessItIsTheDefault(t *testing.T) {
 	t.Parallel()
 	container := func(settings string) string { return `networks {ref: "front"} template {container {` + settings + "}}" }
 	for conflict, settings := range map[string]string{
@@ -94,12 +94,12 @@ func TestEachConflictRefusesPrivateUsersButNotTheirDefault(t *testing.T) {
 	} {
 		w := newWorld(t)
 		w.setDefaultUserns(modelv1.Userns_USERNS_PRIVATE)
-		_, err := w.service(w.Server, "web", settings, privateUsers)
-		w.WantRefusal(err, errdefs.IsInvalidArgument, conflict+" does not work with private users", "--userns host")
+		_, err := w.service(w.Server, "web", settings, privateUserns)
+		w.WantRefusal(err, errdefs.IsInvalidArgument, conflict+" does not work with user namespaces", "--userns host")
 		resp, err := w.service(w.Server, "web", settings)
 		if w.must(resp, err); !strings.Contains(strings.Join(resp.GetWarnings(), ""), "has the users of the host, because "+conflict) {
 			t.Errorf("warnings %q, want one about %s", resp.GetWarnings(), conflict)
 		}
-		w.wantPrivateUsers("web", false)
+		w.wantUserNamespace("web", false)
 	}
 }
