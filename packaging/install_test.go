@@ -212,12 +212,12 @@ func TestAChangedReleaseIsRefused(t *testing.T) {
 			changeProgram(h)
 			write(h.T, h.release+"/SHA256SUMS", run(h.T, h.release, "sha256sum", "VERSION", "ctl_linux_amd64.gz")+"\n")
 		}, badSignature},
-		"program of the other processor": {func(h *host) { write(h.T, h.release+"/ctl_linux_amd64.gz", h.standIn("ctl_linux_arm64")) }, badProgram},
-		"cut program":                    {func(h *host) { must(h.T, os.Truncate(h.release+"/ctl_linux_amd64.gz", 30)) }, badProgram},
-		"version":                        {func(h *host) { write(h.T, h.release+"/VERSION", "v0.3.0\n") }, "VERSION is incomplete or changed"},
-		"foreign signature":              {func(h *host) { h.newKey(h.key + "2"); h.sign(h.key+"2", "skep-release") }, badSignature},
-		"signature for another purpose":  {func(h *host) { h.sign(h.key, "git") }, badSignature},
-		"no signature":                   {func(h *host) { must(h.T, os.Remove(h.release+"/SHA256SUMS.sig")) }, "cannot get SHA256SUMS.sig"},
+		"program for the other architecture": {func(h *host) { write(h.T, h.release+"/ctl_linux_amd64.gz", h.standIn("ctl_linux_arm64")) }, badProgram},
+		"cut program":                        {func(h *host) { must(h.T, os.Truncate(h.release+"/ctl_linux_amd64.gz", 30)) }, badProgram},
+		"version":                            {func(h *host) { write(h.T, h.release+"/VERSION", "v0.3.0\n") }, "VERSION is incomplete or changed"},
+		"foreign signature":                  {func(h *host) { h.newKey(h.key + "2"); h.sign(h.key+"2", "skep-release") }, badSignature},
+		"signature for another purpose":      {func(h *host) { h.sign(h.key, "git") }, badSignature},
+		"no signature":                       {func(h *host) { must(h.T, os.Remove(h.release+"/SHA256SUMS.sig")) }, "cannot get SHA256SUMS.sig"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onHosts(t, func(h *host) {

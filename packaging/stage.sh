@@ -2,7 +2,7 @@
 # deb.sh and rpm.sh read this file. It takes their arguments BIN NFPM OUT, and stages the files that both packages have.
 #
 # Variables for a release:
-#   ARCH      the processor of the programs in BIN, as Go names it
+#   ARCH      the architecture of the programs in BIN, as Go names it
 #   CTL       a ctl of the same version that runs on this machine
 #   LICENSES  the licenses of the code in the programs
 [ $# = 3 ] || { echo "usage: ${0##*/} BIN NFPM OUT" >&2; exit 2; }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # background.sh COMMAND… runs a command at a low priority, and ends all its processes when the
 # caller ends, for whatever reason. The command has a session of its own, because Linux first
-# shares the processors between sessions (see autogroup in sched(7)).
+# shares the CPUs between sessions (see autogroup in sched(7)).
 exec setsid --wait setpriv --pdeathsig TERM bash -c '
 	set +m
 	trap "trap - TERM; kill 0" TERM

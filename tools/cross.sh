@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# cross.sh SYSTEM/PROCESSOR... builds ctl for each, and vets its packages once for each system. It keeps no program.
+# cross.sh SYSTEM/ARCH... builds ctl for each, and vets its packages once for each system. It keeps no program.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -51,7 +51,7 @@ func generateIn(t *testing.T, ns *exec.NetworkNamespace, defaults uint32, host h
 		t.Fatal(err)
 	}
 	spec.Root.Path = "rootfs"
-	spec.Linux.Seccomp = nil // depends on the kernel and the processor
+	spec.Linux.Seccomp = nil // depends on the kernel and the architecture
 	return spec
 }
 

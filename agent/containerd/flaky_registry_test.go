@@ -24,7 +24,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 )
 
-// randomImage returns an image for the processor of this host that shares no layer with another one.
+// randomImage returns an image for the architecture of this host that shares no layer with another one.
 func randomImage(t testing.TB, layers int64, variant string) v1.Image {
 	t.Helper()
 	img, err := random.Image(200_000, layers)

@@ -117,8 +117,8 @@ func TestAnArchiveThatCannotRunReplacesNoImage(t *testing.T) {
 	}{
 		{"empty", "unrecognized image format", nil},
 		{"text", "read the archive of images", bytes.Repeat([]byte("no archive\n"), 100)},
-		{"for another processor", "is for linux/s390x", th.dockerArchive(foreign)},
-		{"for another processor, OCI", "s390x", th.ociArchive(foreign, "loaded:1")},
+		{"for another architecture", "is for linux/s390x", th.dockerArchive(foreign)},
+		{"for another architecture, OCI", "s390x", th.ociArchive(foreign, "loaded:1")},
 		{"only a tag", "no image in it has a name", th.ociArchive(next, "latest")},
 		{"another digest", "has the digest", th.ociArchive(next, "loaded@sha256:"+strings.Repeat("1", 64))},
 		{"cut", io.ErrUnexpectedEOF.Error(), whole[:len(whole)/2]},

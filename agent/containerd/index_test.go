@@ -69,7 +69,7 @@ func TestAnIndexIsPulledFromARegistryThatSendsOneManifestAtATime(t *testing.T) {
 	}
 }
 
-func TestAnImageForTheLevelOfThisProcessorIsAccepted(t *testing.T) {
+func TestAnImageForTheLevelOfThisCPUIsAccepted(t *testing.T) {
 	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
 	containerdtest.Alias(t, th.HostsDir, "level.test", server.URL)

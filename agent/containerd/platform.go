@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// hostPlatform returns the platform of this host. containerd does not look at the level of an amd64 processor.
+// hostPlatform returns the platform of this host. containerd does not look at the level of an amd64 CPU.
 func hostPlatform() imagespec.Platform {
 	p := platforms.DefaultSpec()
 	if level := amd64Level(); level > 1 && p.Architecture == "amd64" {
@@ -17,7 +17,7 @@ func hostPlatform() imagespec.Platform {
 	return p
 }
 
-// amd64Level returns the microarchitecture level of the processor, 1 to 4. It omits LAHF, F16C, LZCNT and MOVBE, which package cpu
+// amd64Level returns the microarchitecture level of the CPU, 1 to 4. It omits LAHF, F16C, LZCNT and MOVBE, which package cpu
 // does not report.
 func amd64Level() int {
 	switch x := &cpu.X86; {
@@ -34,7 +34,7 @@ func amd64Level() int {
 // runnable matches the images that this host can run.
 var runnable = runnableOn(hostPlatform())
 
-// runnableOn matches the images that a host can run. Of an index, it prefers the image for every amd64 processor, so that
+// runnableOn matches the images that a host can run. Of an index, it prefers the image that runs on every amd64 CPU, so that
 // the nodes of a swarm run the same one.
 func runnableOn(host imagespec.Platform) platforms.MatchComparer {
 	common := host

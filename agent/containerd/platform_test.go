@@ -32,11 +32,11 @@ func TestAHostRunsImagesUpToItsLevelAndPrefersTheCommonOne(t *testing.T) {
 	}
 }
 
-func TestTheLevelOfTheProcessorAgreesWithTheKernel(t *testing.T) {
+func TestTheLevelOfTheCPUAgreesWithTheKernel(t *testing.T) {
 	t.Parallel()
 	info, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil || goruntime.GOARCH != "amd64" {
-		t.Skipf("no amd64 processor that the kernel describes: %v", err)
+		t.Skipf("no amd64 CPU that the kernel describes: %v", err)
 	}
 	flags, want := strings.Fields(string(info)), 1
 	for _, needs := range []string{"cx16 popcnt pni ssse3 sse4_1 sse4_2", "avx avx2 bmi1 bmi2 fma", "avx512f avx512bw avx512cd avx512dq avx512vl"} {

@@ -127,7 +127,7 @@ type processStatus struct {
 	name     string
 	parent   int
 	terminal uint64 // device number
-	// used is the processor time, and started the start since boot, both in clock ticks.
+	// used is the CPU time, and started the start since boot, both in clock ticks.
 	used, started uint64
 }
 

@@ -18,7 +18,7 @@ type Usage struct {
 
 // HostUsage is what all programs of a host use.
 type HostUsage struct {
-	// CPU is the used part of CPUTotal, the time of all processors since the host has started.
+	// CPU is the used part of CPUTotal, the time of all CPUs since the host has started.
 	CPU, CPUTotal time.Duration
 	// Memory is in bytes, without what the kernel can free for programs.
 	Memory, MemoryTotal uint64

@@ -17,7 +17,7 @@ const (
 	sweepPause = 200 * time.Millisecond
 	// pausePerList is the least pause as a multiple of the time that the last list took, up to maxSweepRetry. A list queries
 	// the process of each container, and each removal wakes the sweep. Without the pause, the lists of a node with
-	// hundreds of containers take the processors from the removals.
+	// hundreds of containers take CPU time away from the removals.
 	pausePerList = 9
 	// sweepRetry is the pause after the runtime did not answer. It doubles with each
 	// failure up to maxSweepRetry. Long pauses do no harm, because the runners also query

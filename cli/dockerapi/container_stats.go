@@ -15,7 +15,7 @@ import (
 // errAnswered ends a stream of samples of which the client wants only one.
 var errAnswered = errors.New("the client has its sample")
 
-// containerStats sends what a container uses every second, or only once. Clients compute the use of processors
+// containerStats sends what a container uses every second, or only once. Clients compute the CPU usage
 // from two samples, so a single answer contains both unless the client asks for one.
 func (s *Server) containerStats(w http.ResponseWriter, r *http.Request) {
 	src := s.source()
@@ -52,8 +52,8 @@ func dockerStats(v *controlv1.TaskView, before, now *controlv1.TaskUsage) contai
 	}
 }
 
-// cpuStats returns the use of processors. Clients divide it by the time of all processors, and multiply by their
-// number. The time of one processor gives the same result.
+// cpuStats returns the CPU usage. Clients divide it by the time of all CPUs, and multiply by their
+// number. The time of one CPU gives the same result.
 func cpuStats(u *controlv1.TaskUsage) container.CPUStats {
 	return container.CPUStats{CPUUsage: container.CPUUsage{TotalUsage: u.GetCpu()}, SystemUsage: uint64(max(0, u.GetAt())), OnlineCPUs: 1}
 }

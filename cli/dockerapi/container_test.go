@@ -194,7 +194,7 @@ func TestStatsHaveTwoSamples(t *testing.T) {
 	c.send("GET", "/containers/ping.1/stats?stream=false", "", &got)
 	if cpu := got.CPUStats.CPUUsage.TotalUsage - got.PreCPUStats.CPUUsage.TotalUsage; cpu != 5e8 || got.CPUStats.SystemUsage-got.PreCPUStats.SystemUsage != 1e9 ||
 		got.MemoryStats.Limit != 1<<30 || got.BlkioStats.IoServiceBytesRecursive[0].Value != 7 {
-		t.Errorf("got %+v, want half of a processor", got)
+		t.Errorf("got %+v, want half of a CPU", got)
 	}
 	if c.send("GET", "/containers/ping.1/stats?stream=false&one-shot=true", "", &got); got.CPUStats.SystemUsage != 1e9 {
 		t.Errorf("got the sample at %d, want the first one", got.CPUStats.SystemUsage)

@@ -140,7 +140,7 @@ func TestNoHostChangesIfOneIsUnfit(t *testing.T) {
 	otherArch := map[bool]string{true: "aarch64", false: "x86_64"}[runtime.GOARCH == "amd64"]
 	for want, change := range map[string]func(*fakeHost){
 		"c: connect: no route":                      func(h *fakeHost) { delete(h.w.hosts, "c") },
-		"want Linux on x86_64 or aarch64":           fact("processor", "riscv64"),
+		"want Linux on x86_64 or aarch64":           fact("architecture", "riscv64"),
 		"does not run systemd":                      fact("systemd", ""),
 		`that is not from "ctl install"`:            fact("foreign", "yes"),
 		"1MiB are free in /usr/local":               fact("programSpace", "/dev/vda 9999 8975 1024 90% /"),
@@ -149,7 +149,7 @@ func TestNoHostChangesIfOneIsUnfit(t *testing.T) {
 		"it belongs to another swarm":               fact("info", `{"Swarm":{"LocalNodeState":"active","NodeID":"m1"}}`),
 		"it reaches no manager at 192.0.2.1:2377":   func(h *fakeHost) { h.blocked = true },
 		"b and c are the same host":                 fact("name", "b"),
-		"which this ctl is not, and the version de": fact("processor", otherArch),
+		"which this ctl is not, and the version de": fact("architecture", otherArch),
 	} {
 		inWorld(t, "m1 b c", func(w *world) {
 			change(w.hosts["c"])

@@ -34,7 +34,7 @@ const (
 )
 
 // inspectScript prints the facts. It changes nothing.
-const inspectScript = `echo system=$(uname -s); echo processor=$(uname -m); echo name="$(uname -n)"
+const inspectScript = `echo system=$(uname -s); echo architecture=$(uname -m); echo name="$(uname -n)"
 echo boot=$(cat /proc/sys/kernel/random/boot_id)
 [ -d /run/systemd/system ] && echo systemd=yes
 echo nft="$(nft --version)"
@@ -59,8 +59,8 @@ echo info="$($ctl` + ownDaemon + infoArgs + `)"`
 
 // facts describe a host before a command changes it.
 type facts struct {
-	system, processor, name, boot string
-	systemd                       bool
+	system, architecture, name, boot string
+	systemd                          bool
 	// nft is the output of "nft --version", or "" without that program.
 	nft string
 	// programSpace and stateSpace are the free bytes for the program and the node, or -1 if they are unknown.
@@ -107,7 +107,7 @@ const (
 func parseFacts(text string) facts {
 	v := fields(text, "=")
 	f := facts{
-		system: v["system"], processor: v["processor"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: rpc.OneLine(v["nft"], 100),
+		system: v["system"], architecture: v["architecture"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: rpc.OneLine(v["nft"], 100),
 		programSpace: freeBytes(v["programSpace"]), stateSpace: freeBytes(v["stateSpace"]),
 		data: v["data"] != "", identity: v["identity"] != "", settings: v["settings"] != "", foreign: v["foreign"] != "",
 		build: parseBuild(v["build"]), previous: parseBuild(v["previous"]), daemon: parseInfo(v["info"]),
@@ -144,9 +144,9 @@ func freeBytes(line string) int64 {
 	return -1
 }
 
-// arch returns Go's name for the processor, or "" if Skep has no program for it.
+// arch returns Go's name for the architecture, or "" if Skep has no program for it.
 func (f facts) arch() string {
-	return map[string]string{"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}[f.processor]
+	return map[string]string{"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}[f.architecture]
 }
 
 // hasNode reports whether the daemon is in a swarm, or asks to join one.
@@ -169,7 +169,7 @@ const (
 func (f facts) checkSystem(space int64) error {
 	switch {
 	case f.system != "Linux" || f.arch() == "":
-		return fmt.Errorf("it has %q on %q: want Linux on x86_64 or aarch64", f.system, f.processor)
+		return fmt.Errorf("it has %q on %q: want Linux on x86_64 or aarch64", f.system, f.architecture)
 	case !f.systemd:
 		return iostreams.WithHint(errors.New("it does not run systemd"), `copy ctl there, and let its init system start "ctl daemon"`)
 	case f.foreign:

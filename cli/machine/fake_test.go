@@ -235,7 +235,7 @@ func (h *fakeHost) read(name string) (out string, err error) {
 	case "inspect":
 		yes := map[bool]string{true: "yes"}
 		facts := map[string]string{
-			"system": "Linux", "processor": runtime.GOARCH, "name": h.name, "systemd": "yes", "nft": "nftables v1.0.6 (Lester Gooch #5)", "data": yes[h.data], "identity": yes[h.node != nil],
+			"system": "Linux", "architecture": runtime.GOARCH, "name": h.name, "systemd": "yes", "nft": "nftables v1.0.6 (Lester Gooch #5)", "data": yes[h.data], "identity": yes[h.node != nil],
 			"format": string(h.format), "build": buildOf(h.program), "previous": buildOf(h.previous), "info": h.info(),
 		}
 		if h.format == release.OneFile {

@@ -55,7 +55,7 @@ func formatOf(path string) (release.Format, error) {
 }
 
 // readVersion checks that a single file fits the hosts, and lets the first of them run a copy. This machine may have another
-// processor, or no program that unpacks the package.
+// architecture, or no program that unpacks the package.
 func (j *job) readVersion(ctx context.Context, src *source, hosts []*host) error {
 	file := src.file
 	if at := slices.IndexFunc(hosts, func(h *host) bool { return cmp.Or(h.facts.format, file.format) != file.format }); at >= 0 {

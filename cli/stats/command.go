@@ -1,6 +1,6 @@
 // Package stats implements "ctl stats", which shows what running tasks use on all nodes.
 //
-// It owns the columns, which are those of "docker stats", and computes the processor usage between
+// It owns the columns, which are those of "docker stats", and computes the CPU usage between
 // two messages.
 package stats
 

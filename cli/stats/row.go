@@ -32,7 +32,7 @@ func (u *usage) update(next *controlv1.TaskUsage) {
 	}
 }
 
-// cpu returns the processor usage in percent of one processor.
+// cpu returns the CPU usage in percent of one CPU.
 func (u *usage) cpu() float64 {
 	if u.now.GetCpu() < u.before.GetCpu() {
 		return 0

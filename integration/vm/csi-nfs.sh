@@ -5,7 +5,7 @@
 cd "$(dirname "$(realpath "$0")")"; a=${1:-2} b=${2:-3}
 [ -n "${SKEP_CSI_NFS-}" ] || { echo '--      skipped csi-driver-nfs: SKEP_CSI_NFS is not set'; exit; }
 . ./checks.sh
-export SMP=${SMP:-1} CPU=${CPU:-Westmere} # two such machines are emulated twice as fast on two busy processors
+export SMP=${SMP:-1} CPU=${CPU:-Westmere} # two such machines are emulated twice as fast on two busy CPUs
 T=300 driver=nfs.csi.k8s.io
 create="ctl volume create --driver $driver --opt server=10.99.0.1$a --mount-option nfsvers=4.1"
 mounted="grep ' /var/lib/skep/csi/.* nfs4 ' /proc/1/mounts"
@@ -30,7 +30,7 @@ must 'creates a swarm and a file server' "ctl swarm init --advertise-addr 10.99.
 	printf '[nfsd]\nlease-time=10\ngrace-time=10\n' >/etc/nfs.conf.d/lease.conf && systemctl start nfs-server"
 token=$(vm 'ctl swarm join-token -q worker')
 n=$b must 'joins the swarm' "ctl swarm join --token $token 10.99.0.1$a:2377"
-# An emulated processor needs five minutes to unpack an image of 200 MB.
+# An emulated CPU needs five minutes to unpack an image of 200 MB.
 T=900 must 'runs the driver as one service' "ctl service create -q --name nfs --mode global --csi-node $driver --csi-controller $driver --update-monitor 1s \
 	--env 'NODE={{.Node.Hostname}}' csi-nfs /nfsplugin '--endpoint=\$(CSI_ENDPOINT)' '--nodeid=\$(NODE)'"
 must 'a volume on a missing share is stored' "$create --opt share=/missing --detach wrong"

@@ -168,10 +168,10 @@ const (
 	RPM     Format = "rpm"
 )
 
-// rpmNames has the names that rpm uses for Go's names of processors.
+// rpmNames maps Go's names of architectures to the names that rpm uses.
 var rpmNames = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
 
-// find returns the name of the file for a format and a processor.
+// find returns the name of the file for a format and an architecture.
 func (r *Release) find(format Format, arch string) (string, error) {
 	pattern := map[Format]string{OneFile: "ctl_linux_" + arch + ".gz", Deb: "skep_*_" + arch + ".deb", RPM: "skep-*." + rpmNames[arch] + ".rpm"}[format]
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.sums)), func(name string) bool {
@@ -184,7 +184,7 @@ func (r *Release) find(format Format, arch string) (string, error) {
 	return names[0], nil
 }
 
-// Fetch copies the file for a format and a processor, such as amd64, into dir and returns its path. Only the caller may be able
+// Fetch copies the file for a format and an architecture, such as amd64, into dir and returns its path. Only the caller may be able
 // to write to dir, so that nobody changes the file after the check.
 func (r *Release) Fetch(ctx context.Context, format Format, arch, dir string) (string, error) {
 	name, err := r.find(format, arch)

@@ -148,7 +148,7 @@ func TestWithoutAKeyOnlyUnsignedOpensARelease(t *testing.T) {
 		t.Error("a file that differs from its sum was fetched")
 	}
 	if _, err := r.Fetch(t.Context(), OneFile, "riscv64", t.TempDir()); err == nil || !strings.Contains(err.Error(), "lists 0 files ctl_linux_riscv64.gz") {
-		t.Errorf("got %v for a processor without a file", err)
+		t.Errorf("got %v for an architecture without a file", err)
 	}
 }
 

@@ -64,20 +64,20 @@ func BenchmarkScale(b *testing.B) {
 					index := uint64(1)
 					runtime.GC()
 					b.ReportAllocs()
-					before := processorTime(b)
+					before := cpuTime(b)
 					for i := uint64(0); b.Loop(); i++ {
 						index++
 						op(b, s, ss, index, i)
 					}
-					b.ReportMetric(float64((processorTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+					b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 				})
 			}
 		}
 	}
 }
 
-// processorTime returns the CPU time that this process has used.
-func processorTime(b *testing.B) time.Duration {
+// cpuTime returns the CPU time that this process has used.
+func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)

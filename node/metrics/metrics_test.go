@@ -86,7 +86,7 @@ func TestAllMetricsAreExported(t *testing.T) {
 func TestTasksHaveTheirServiceAndSlot(t *testing.T) {
 	t.Parallel()
 	const want = `
-# HELP skep_task_cpu_seconds_total Processor time of a running task.
+# HELP skep_task_cpu_seconds_total CPU time of a running task.
 # TYPE skep_task_cpu_seconds_total counter
 skep_task_cpu_seconds_total{service="web",slot="3",task="TASK",team="shop"} 1.5
 `

@@ -16,7 +16,7 @@ type TaskUsage struct {
 }
 
 var taskMetrics = []metric{
-	ofTasks(prometheus.CounterValue, "task_cpu_seconds_total", "Processor time of a running task.", func(u exec.Usage) float64 { return u.CPU.Seconds() }),
+	ofTasks(prometheus.CounterValue, "task_cpu_seconds_total", "CPU time of a running task.", func(u exec.Usage) float64 { return u.CPU.Seconds() }),
 	ofTasks(prometheus.GaugeValue, "task_memory_bytes", "Memory of a running task, without the page cache that can be dropped.", func(u exec.Usage) float64 { return float64(u.Memory) }),
 	ofTasks(prometheus.GaugeValue, "task_memory_limit_bytes", "Memory limit of a running task; the memory of the host if it has none.", func(u exec.Usage) float64 { return float64(u.MemoryLimit) }),
 	ofTasks(prometheus.CounterValue, "task_network_received_bytes_total", "Bytes that a running task received from its networks.", func(u exec.Usage) float64 { return float64(u.Received) }),

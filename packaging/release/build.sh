@@ -39,7 +39,7 @@ fi
 # commit, because macOS needs a UUID. The runtime has none: if its bytes change, an upgrade restarts containerd.
 runtime_flags='-s -w -buildid='
 
-# build_ctl SYSTEM PROCESSOR FILE
+# build_ctl SYSTEM ARCH FILE
 build_ctl() {
 	local variable=github.com/skep-project/skep/internal/version
 	GOOS=$1 GOARCH=$2 GOFIPS140=$FIPS go build -buildvcs=true -ldflags "-s -w -buildid=$(git rev-parse HEAD)-$1-$2 -X '$variable.ReleaseKey=$key'" -o "$3" ./cmd/ctl

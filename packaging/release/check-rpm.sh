@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# check-rpm.sh RELEASE installs, upgrades and erases the rpm of this processor in an empty root, whose systemctl records its calls.
+# check-rpm.sh RELEASE installs, upgrades and erases the rpm for this architecture in an empty root, whose systemctl records its calls.
 # The scripts of the package end processes, so they get a process namespace of their own.
 [ $$ = 1 ] || exec unshare --mount --net --pid --fork --mount-proc "$0" "$@"
 . "$(dirname "$0")/check.sh"

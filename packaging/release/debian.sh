@@ -7,7 +7,7 @@ LIBSECCOMP=2.5.4-1+deb12u1
 # Only the headers are used, so this is the version of the point release. The next security update would remove a newer one.
 LINUX=6.1.176-1
 
-# debian_open DIR ARCH reads the lists of packages for a processor into a new directory.
+# debian_open DIR ARCH reads the lists of packages for an architecture into a new directory.
 debian_open() {
 	mkdir -p "$1/lists/partial" "$1/cache"
 	: >"$1/status"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # runc.sh ARCH LIBRARIES FILE builds a static runc for amd64 or arm64, in the Go module of the current folder. LIBRARIES has the
-# files of Debian's libc6-dev, libseccomp-dev and linux-libc-dev for that processor; "/" takes those of this machine.
+# files of Debian's libc6-dev, libseccomp-dev and linux-libc-dev for that architecture; "/" takes those of this machine.
 set -euo pipefail
 case $#:${1-} in
 3:amd64) triplet=x86_64-linux-gnu ;;

@@ -128,7 +128,7 @@ func (s socket) reach() plan.Reach {
 func (s socket) isNameserver() bool { return s.Number == nameserverPort && s.address.IsLoopback() }
 
 // socketAddress converts an address in /proc/net: hexadecimal numbers of 32 bits, which the kernel reads from
-// the address in the byte order of the processor.
+// the address in the byte order of the CPU.
 func socketAddress(text string) netip.Addr {
 	b, err := hex.DecodeString(text)
 	if err != nil || len(b)%4 != 0 {

@@ -13,7 +13,7 @@ import (
 // Columns are the values of a process.
 type Columns struct {
 	UID, PID, PPID uint32
-	// C is which part of its life the process has used a processor, in percent.
+	// C is the CPU time of the process divided by its age, in percent.
 	C                     int
 	STime, TTY, Time, CMD string
 }
@@ -49,7 +49,7 @@ func startTime(at, now time.Time) string {
 	return at.Format("2006")
 }
 
-// clock formats processor time: "00:01:30".
+// clock formats CPU time: "00:01:30".
 func clock(d time.Duration) string {
 	s := int(d / time.Second)
 	return fmt.Sprintf("%02d:%02d:%02d", s/3600, s/60%60, s%60)

@@ -24,7 +24,7 @@ func TestAStartIsATimeTodayAndADateBefore(t *testing.T) {
 	}
 }
 
-func TestProcessorTimeIsAlsoAPartOfTheLife(t *testing.T) {
+func TestCPUTimeIsAlsoAPercentageOfTheAge(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	p := &controlv1.ProcessInfo{StartedAt: now.Add(-2 * time.Hour).UnixNano(), Cpu: uint64(90 * time.Minute), Command: "a\nb"}

@@ -71,7 +71,7 @@ func (n *Node) Missed() bool {
 	return n.Absent() && (n.GetManager() != nil || !expected)
 }
 
-// Capacity returns the processors and the memory of the host.
+// Capacity returns the CPUs and the memory of the host.
 func (n *Node) Capacity() Usage {
 	r := n.GetNode().GetDescription().GetResources()
 	return Usage{CPUs: float64(r.GetNanoCpus()) / 1e9, Memory: uint64(max(0, r.GetMemoryBytes()))}

@@ -223,7 +223,7 @@ func openPorts(s *state.Service) (ports []string) {
 
 func fraction(part, whole int) string { return summary.Number(part) + "/" + summary.Number(whole) }
 
-// cpus formats the processors of a usage, or returns "" if there are no values.
+// cpus formats the CPU values of a usage, or returns "" if there are no values.
 func cpus(u state.Usage, decimals int) string {
 	if u == (state.Usage{}) {
 		return ""

@@ -163,7 +163,7 @@ func (r *rival) setAvailability(ctx context.Context, availability string, hosts 
 	return nil
 }
 
-// taskPause is the pause between two lists of the tasks during a work. It leaves the processors to the swarm and the client.
+// taskPause is the pause between two lists of the tasks during a work. It leaves the CPUs to the swarm and the client.
 const taskPause = 500 * time.Millisecond
 
 // awaitTasks waits until ok holds for the list of the tasks of "web". Each line has the node, the image and the state.

@@ -30,7 +30,7 @@ const (
 const (
 	// outputRate is the output of all containers in bytes a second.
 	outputRate = 100_000_000
-	// outputCPU is the suffix of the figures for the processor time at this rate.
+	// outputCPU is the suffix of the figures for the CPU time at this rate.
 	outputCPU = ": core at 100 MB/s"
 )
 
@@ -75,7 +75,7 @@ type outputCost struct {
 	quiet   uint64 // private memory in bytes before the containers print
 }
 
-// core returns the share of a processor core that the program needs at outputRate.
+// core returns the share of a CPU core that the program needs at outputRate.
 func (c outputCost) core() float64 { return c.cpu.Seconds() * outputRate / float64(c.written) }
 
 // measureOutput runs a program that stores the output of n containers.
@@ -245,7 +245,7 @@ func awaitOutputs(ctx context.Context, run string) error {
 	}
 }
 
-// writeDirectly writes size bytes to a file and returns the processor time for that.
+// writeDirectly writes size bytes to a file and returns the CPU time for that.
 func writeDirectly(path string, size int) (cost outputCost, err error) {
 	f, err := os.Create(path)
 	if err != nil {
@@ -267,7 +267,7 @@ func writeDirectly(path string, size int) (cost outputCost, err error) {
 	return cost, err
 }
 
-// threadCPU returns the processor time of the calling thread.
+// threadCPU returns the CPU time of the calling thread.
 func threadCPU() (time.Duration, error) {
 	var t unix.Timespec
 	err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t)

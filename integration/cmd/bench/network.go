@@ -187,7 +187,7 @@ func (env *environment) measureHostPorts(ctx context.Context, service string) er
 		if err != nil {
 			return err
 		}
-		if !wait.Sleep(ctx, updateTime) { // the test would take processor time from the nodes
+		if !wait.Sleep(ctx, updateTime) { // the test would take CPU time from the nodes
 			return context.Cause(ctx)
 		}
 		if err := env.awaitPort(ctx, port); err != nil {
@@ -216,7 +216,7 @@ func (env *environment) measureHostPorts(ctx context.Context, service string) er
 }
 
 // awaitPort waits until a published port works at every host. It asks seldom, because the hosts share the
-// processors with it.
+// CPUs with this process.
 func (env *environment) awaitPort(ctx context.Context, port uint16) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, m := range env.hosts.Members {

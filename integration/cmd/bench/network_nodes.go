@@ -127,7 +127,7 @@ func (env *environment) measureNodes(ctx context.Context, routers []routedNode) 
 		if err != nil {
 			return err
 		}
-		if !wait.Sleep(ctx, updateTime) { // the readings would take processor time from the nodes
+		if !wait.Sleep(ctx, updateTime) { // the readings would take CPU time from the nodes
 			return context.Cause(ctx)
 		}
 		took, err := awaitRouters(ctx, before, func() []meter.Histogram { return readRouters(routers) })

@@ -45,7 +45,7 @@ func probe(dir string) (m machine, err error) {
 		return m, fmt.Errorf("probe the disk: %w", err)
 	}
 	if m.sign, err = probeSign(); err != nil {
-		return m, fmt.Errorf("probe the processor: %w", err)
+		return m, fmt.Errorf("probe the CPU: %w", err)
 	}
 	if m.stream, err = probeStream(); err != nil {
 		return m, fmt.Errorf("probe the loopback: %w", err)

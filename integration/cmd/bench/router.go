@@ -38,7 +38,7 @@ type routerTimes struct {
 	Changes []time.Duration
 	// Attached contains the times that containers of this node waited for their networks.
 	Attached []time.Duration
-	// System is the kernel's share of the processor time for the changes and containers.
+	// System is the kernel's share of the CPU time for the changes and containers.
 	System float64
 }
 
@@ -130,7 +130,7 @@ func serveRouter(work string) error {
 		return time.Since(began)
 	}
 	t := routerTimes{First: apply(1)}
-	before, err := processorTime()
+	before, err := ownCPUTime()
 	if err != nil {
 		return err
 	}
@@ -223,18 +223,18 @@ func (l routerLoad) state() *dispatchv1.NetworkState {
 	return s
 }
 
-// processorUse is the processor time of this process.
-type processorUse struct{ user, system time.Duration }
+// cpuUse is the CPU time of this process.
+type cpuUse struct{ user, system time.Duration }
 
-func processorTime() (u processorUse, err error) {
+func ownCPUTime() (u cpuUse, err error) {
 	var r syscall.Rusage
 	err = syscall.Getrusage(syscall.RUSAGE_SELF, &r)
-	return processorUse{time.Duration(r.Utime.Nano()), time.Duration(r.Stime.Nano())}, err
+	return cpuUse{time.Duration(r.Utime.Nano()), time.Duration(r.Stime.Nano())}, err
 }
 
-// kernelShare returns the kernel's part of the processor time since u.
-func (u processorUse) kernelShare() (float64, error) {
-	now, err := processorTime()
+// kernelShare returns the kernel's part of the CPU time since u.
+func (u cpuUse) kernelShare() (float64, error) {
+	now, err := ownCPUTime()
 	system := now.system - u.system
 	return float64(system) / float64(system+now.user-u.user), err
 }

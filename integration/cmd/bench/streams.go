@@ -100,7 +100,7 @@ func (s stream) open(ctx context.Context) (sender, receiver net.Conn, err error)
 
 func port(a net.Addr) int { return a.(*net.TCPAddr).Port }
 
-// busyTime returns the time for which the machine's processors have worked, and the kernel's part of it. It
+// busyTime returns the time for which the machine's CPUs have worked, and the kernel's part of it. It
 // includes the work on packets, which belongs to no process.
 func busyTime() (sum, system time.Duration, err error) {
 	text, err := os.ReadFile("/proc/stat")

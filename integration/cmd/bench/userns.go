@@ -17,7 +17,7 @@ const (
 )
 
 // userNamespaces starts real containers with and without user namespaces, in turns.
-// It counts the processor time of the whole machine, because containerd, its shims and runc do most of the work.
+// It counts the CPU time of the whole machine, because containerd, its shims and runc do most of the work.
 func userNamespaces(ctx context.Context, env *environment) error {
 	cc, err := env.hosts.Members[0].Dial()
 	if err != nil {
@@ -44,7 +44,7 @@ func userNamespaces(ctx context.Context, env *environment) error {
 	return nil
 }
 
-// startWithUsers returns the processor time in seconds until n containers with a network run. It then removes them.
+// startWithUsers returns the CPU time in seconds until n containers with a network run. It then removes them.
 func startWithUsers(ctx context.Context, c controlv1.ControlClient, mode string, n int) (float64, error) {
 	req := sleepers(mode, n)
 	req.Networks, req.Template.Container.Userns = []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}}, containerspec.UsernsModes[mode]
@@ -54,7 +54,7 @@ func startWithUsers(ctx context.Context, c controlv1.ControlClient, mode string,
 	return after - before, errors.Join(beforeErr, err, afterErr, removeLastService(ctx, c, mode))
 }
 
-// machineSeconds returns the time that all processors have worked since the boot.
+// machineSeconds returns the time that all CPUs have worked since the boot.
 func machineSeconds() (float64, error) {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {

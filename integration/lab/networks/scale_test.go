@@ -17,7 +17,7 @@ import (
 // scaleLimit limits each test with many tasks.
 const scaleLimit = 15 * time.Minute
 
-// cheapServer is server with fewer health checks. Each of them needs as much processor time as the start of a
+// cheapServer is server with fewer health checks. Each of them needs as much CPU time as the start of a
 // container.
 var cheapServer = strings.Replace(server, "--health-start-interval 100ms", "--health-start-interval 1s --health-interval 10m", 1)
 

@@ -26,9 +26,9 @@ type Limiter struct {
 	fresh, started list.List
 }
 
-// NewLimiter returns a Limiter for a machine with so many processors. It has one slot
-// less, and at least one. The remaining processor is for the manager's other work.
-func NewLimiter(processors int) *Limiter { return &Limiter{free: max(1, processors-1)} }
+// NewLimiter returns a Limiter for a machine with the given number of CPUs. The Limiter has one slot
+// fewer than that, but at least one. The remaining CPU is for the manager's other work.
+func NewLimiter(cpus int) *Limiter { return &Limiter{free: max(1, cpus-1)} }
 
 // enter waits until the handshake may use CPU. It returns false if that takes longer than
 // within.

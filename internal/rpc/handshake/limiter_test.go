@@ -66,9 +66,9 @@ func TestHandshakeOrder(t *testing.T) {
 
 func TestHandshakeSlots(t *testing.T) {
 	t.Parallel()
-	for processors, want := range map[int]int{1: 1, 2: 1, 3: 2, 64: 63} {
-		if got := NewLimiter(processors).free; got != want {
-			t.Errorf("%d processors: got %d slots, want %d", processors, got, want)
+	for cpus, want := range map[int]int{1: 1, 2: 1, 3: 2, 64: 63} {
+		if got := NewLimiter(cpus).free; got != want {
+			t.Errorf("%d CPUs: got %d slots, want %d", cpus, got, want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // MaxValues is the maximum number of values in a filter, and of names of services and tasks in a request. Managers compare each
-// object with each of them, so more would let a user with few permissions use up the processor.
+// object with each of them, so more would let a user with few permissions use up the CPU.
 const MaxValues = 1000
 
 // CheckFilter returns an error if f uses a field that the list does not support, or has too many values. Without the first
