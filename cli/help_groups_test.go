@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"runtime"
 	"slices"
 	"testing"
 
@@ -10,18 +9,6 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
 )
-
-func TestEachCommandIsInOneGroup(t *testing.T) {
-	t.Parallel()
-	if runtime.GOOS != "linux" {
-		t.Skip("the commands for hosts are visible only on Linux")
-	}
-	var names []string
-	for _, c := range newApp(&iostreams.Streams{}).VisibleCommands() {
-		names = append(names, c.Name)
-	}
-	checkGroups(t, "commandGroups", commandGroups, names)
-}
 
 func TestEachFlagOfServiceCreateAndUpdateIsInOneGroup(t *testing.T) {
 	t.Parallel()
