@@ -11,7 +11,7 @@ import (
 
 // loseAllHosts replaces the hosts by one that has only the operator's files.
 func (s *swarm) loseAllHosts(name string) {
-	files := s.do("tar -cz s3.env backup.key key.txt swarm.backup | base64 -w0")
+	files := s.do("tar -cz s3.env backup.key swarm.key swarm.backup | base64 -w0")
 	for _, h := range s.Hosts {
 		s.check(h.Kill())
 	}
@@ -34,7 +34,7 @@ func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {
 	s.typed("postgresql", "## Create the database")
 	s.do(psql + `"CREATE TABLE orders AS SELECT 'honey' item"`)
 	s.backUp(s.store.S3)
-	s.do("age-keygen -o key.txt; ctl swarm backup --recipient $(age-keygen -y key.txt) swarm.backup")
+	s.do("age-keygen -o swarm.key; ctl swarm backup --recipient $(age-keygen -y swarm.key) swarm.backup")
 
 	s.loseAllHosts("new01")
 	s.typed(page, "## All hosts are lost")
