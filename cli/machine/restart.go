@@ -27,7 +27,7 @@ func restartCommand(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "NODE...",
 		Description: "Managers are first, the leader last of them. The command goes on when the node is Ready and its services have their tasks, " +
 			"and stops at the first error. Without --reboot, containers keep running.",
-		Flags:  jobFlags(&cli.BoolFlag{Name: "reboot", Usage: "restart the hosts; the swarm replaces their tasks"}),
+		Flags:  jobFlags(&cli.BoolFlag{Name: "reboot", Usage: "restart the hosts without draining them; the swarm replaces their tasks"}),
 		Before: needNodes,
 		Action: inSwarm(s, func(c *cli.Context, j *job) error { return j.restart(c.Context, c.Args().Slice(), c.Bool("reboot")) }),
 	}

@@ -193,7 +193,7 @@ func (p *parser) preferences(name string) []string {
 		kind, over, ok := strings.Cut(text, "=")
 		over = strings.TrimSpace(over)
 		good := ok && strings.TrimSpace(kind) == "spread" && over != ""
-		p.check(good, fmt.Sprintf("--%s %s: want spread=node.labels.NAME or spread=engine.labels.NAME", name, quote(text)))
+		p.check(good, fmt.Sprintf("--%s %s: want spread=node.labels.NAME", name, quote(text)))
 		out = append(out, over)
 	}
 	return out

@@ -42,7 +42,7 @@ func rootCA(s *iostreams.Streams) *cli.Command {
 			&cli.StringFlag{Name: "format", Usage: "print each change as a line of `json`"},
 			externalFlag("with --ca-cert: use the external CA that has the key of this root"),
 			&cli.StringFlag{Name: "cross-cert", Usage: "read the next root certificate, cross-signed by the current root, from `FILE`, in PEM; required if an external CA has the current root's key"},
-			conn.TimeoutFlag(conn.AnswerTimeout),
+			&cli.DurationFlag{Name: "timeout", Value: conn.AnswerTimeout, Usage: "give up when no manager has answered for `TIME`"},
 		},
 		Action: func(c *cli.Context) error {
 			ask, err := parseCAFlags(c)

@@ -57,7 +57,7 @@ var keys = map[string]Attribute{
 const (
 	labelPrefix       = "node.labels."
 	engineLabelPrefix = "engine.labels."
-	knownKeys         = "node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.NAME, engine.labels.NAME"
+	knownKeys         = "node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.NAME"
 )
 
 // Parse parses a constraint. Its errors quote the invalid part. Keys are not
