@@ -3943,9 +3943,12 @@ type UpdateServiceRequest struct {
 	// See Service.docker_spelling. Empty: the stored one stays.
 	DockerSpelling []byte `protobuf:"bytes,20,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
 	// See Service.canaries. 0: an update with canaries keeps their number, and any other has none.
-	Canaries      uint64 `protobuf:"varint,21,opt,name=canaries,proto3" json:"canaries,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Canaries uint64 `protobuf:"varint,21,opt,name=canaries,proto3" json:"canaries,omitempty"`
+	// Only with rollback: skip the revisions that differ only in the versions of secrets and configs, and return to the
+	// release before them. The service gets the current version of each secret and config of that release.
+	PreviousRelease bool `protobuf:"varint,22,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *UpdateServiceRequest) Reset() {
@@ -4060,6 +4063,13 @@ func (x *UpdateServiceRequest) GetCanaries() uint64 {
 		return x.Canaries
 	}
 	return 0
+}
+
+func (x *UpdateServiceRequest) GetPreviousRelease() bool {
+	if x != nil {
+		return x.PreviousRelease
+	}
+	return false
 }
 
 type UpdateServiceResponse struct {
@@ -9028,7 +9038,7 @@ func (x *TryChangesRequest) GetChanges() []*TrialChange {
 	return nil
 }
 
-// TrialChange is one request in a trial. Its request id and the version of its object do not matter.
+// TrialChange is one request in a dry run. Its request id and the version of its object do not matter.
 type TrialChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Request:
@@ -9159,7 +9169,7 @@ func (*TrialChange_UpdateService) isTrialChange_Request() {}
 
 func (*TrialChange_RemoveService) isTrialChange_Request() {}
 
-// TrialFile is a new secret or config without its data. The trial checks only that the swarm has its name free and room for it.
+// TrialFile is a new secret or config without its data. The dry run checks only that the swarm has its name free and room for it.
 type TrialFile struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  v1.FileKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=skep.model.v1.FileKind" json:"kind,omitempty"`
@@ -9648,7 +9658,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11GetServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"L\n" +
 	"\x12GetServiceResponse\x126\n" +
-	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xe2\x04\n" +
+	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xb9\x05\n" +
 	"\x14UpdateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9664,7 +9674,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fnetworks_add\x18\n" +
 	" \x03(\v2\x1b.skep.control.v1.NetworkRefB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\vnetworksAdd\x121\n" +
 	"\x0fdocker_spelling\x18\x14 \x01(\fB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0edockerSpelling\x12,\n" +
-	"\bcanaries\x18\x15 \x01(\x04B\x10\xa8\xbb\x18\x05\xba\xbb\x18\ba canaryR\bcanaries\"\x88\x01\n" +
+	"\bcanaries\x18\x15 \x01(\x04B\x10\xa8\xbb\x18\x05\xba\xbb\x18\ba canaryR\bcanaries\x12U\n" +
+	"\x10previous_release\x18\x16 \x01(\bB*\xa8\xbb\x18\x06\xba\xbb\x18\"a rollback to the previous releaseR\x0fpreviousRelease\"\x88\x01\n" +
 	"\x15UpdateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +

@@ -99,7 +99,9 @@ type RotateSecretResponse struct {
 	// The services that get the next version. Empty for a supplier.
 	Users []*FileUser `protobuf:"bytes,2,rep,name=users,proto3" json:"users,omitempty"`
 	// With if_changed: the version id had the data already. Its rotation can be in progress.
-	Unchanged     bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	Unchanged bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	// With unchanged: warnings about the services that use an older version. For a supplier, they name no service.
+	Warnings      []string `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +155,13 @@ func (x *RotateSecretResponse) GetUnchanged() bool {
 		return x.Unchanged
 	}
 	return false
+}
+
+func (x *RotateSecretResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type GetSecretRotationRequest struct {
@@ -451,11 +460,12 @@ const file_skep_control_v1_rotation_proto_rawDesc = "" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12'\n" +
 	"\n" +
-	"if_changed\x18\x04 \x01(\bB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\tifChanged\"u\n" +
+	"if_changed\x18\x04 \x01(\bB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\tifChanged\"\x91\x01\n" +
 	"\x14RotateSecretResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12/\n" +
 	"\x05users\x18\x02 \x03(\v2\x19.skep.control.v1.FileUserR\x05users\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\",\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\",\n" +
 	"\x18GetSecretRotationRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"d\n" +
 	"\x19GetSecretRotationResponse\x12\x0e\n" +

@@ -155,7 +155,7 @@ func (x *WatchStatsResponse) GetNode() *NodeUsage {
 type NodeUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Processor time since the host has started, in nanoseconds: the used part, and all of it.
+	// CPU time since the host has started, in nanoseconds: the used part, and all of it.
 	Cpu      uint64 `protobuf:"varint,2,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	CpuTotal uint64 `protobuf:"varint,3,opt,name=cpu_total,json=cpuTotal,proto3" json:"cpu_total,omitempty"`
 	// Memory in bytes, without what the kernel can free for programs.
@@ -367,7 +367,7 @@ type TaskUsage struct {
 	Task  []byte                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	// Time of the values by a clock of the node that never goes back, in nanoseconds.
 	At int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	// Processor time in nanoseconds.
+	// CPU time in nanoseconds.
 	Cpu uint64 `protobuf:"varint,3,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	// Memory in bytes, without the part of the page cache that can be dropped. The limit is the
 	// memory of the host if the service sets none.

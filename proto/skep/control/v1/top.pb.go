@@ -118,7 +118,7 @@ type ProcessInfo struct {
 	Parent uint32 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
 	// User id on the host.
 	Uid uint32 `protobuf:"varint,3,opt,name=uid,proto3" json:"uid,omitempty"`
-	// Start, in Unix nanoseconds, and processor time in nanoseconds.
+	// Start, in Unix nanoseconds, and CPU time in nanoseconds.
 	StartedAt int64  `protobuf:"varint,4,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	Cpu       uint64 `protobuf:"varint,5,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	// Terminal: "pts/0", or empty for none.

@@ -284,7 +284,7 @@ func (x SessionEnd_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SessionEnd_Reason.Descriptor instead.
 func (SessionEnd_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{12, 0}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // DialRequest asks the agent of a node to open a stream to a manager. The agent can receive
@@ -636,8 +636,12 @@ type NodeConditions struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Conditions        []*v1.NodeCondition    `protobuf:"bytes,1,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	UnresponsiveTasks []*v1.UnresponsiveTask `protobuf:"bytes,2,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Absent: the node probes no other node, or its agent is older than feature level 6.
+	Peers *PeerReport `protobuf:"bytes,3,opt,name=peers,proto3" json:"peers,omitempty"`
+	// Absent: the node can write the logs of its containers. Managers before feature level 6 ignore it.
+	LogDiskFault  *v1.LogDiskFault `protobuf:"bytes,4,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeConditions) Reset() {
@@ -684,6 +688,84 @@ func (x *NodeConditions) GetUnresponsiveTasks() []*v1.UnresponsiveTask {
 	return nil
 }
 
+func (x *NodeConditions) GetPeers() *PeerReport {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+func (x *NodeConditions) GetLogDiskFault() *v1.LogDiskFault {
+	if x != nil {
+		return x.LogDiskFault
+	}
+	return nil
+}
+
+// PeerReport is the result of a node's probes on the data path. The lists contain node numbers in ascending order.
+// A node that is not probed, or whose probes have no result yet, is in neither list.
+type PeerReport struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Answering []uint32               `protobuf:"varint,1,rep,packed,name=answering,proto3" json:"answering,omitempty"`
+	// Nodes that have not answered for so long that packet loss does not explain it.
+	Silent []uint32 `protobuf:"varint,2,rep,packed,name=silent,proto3" json:"silent,omitempty"`
+	// Why the node cannot open its own end of the data path, for example because the UDP port is in use.
+	Fault         string `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerReport) Reset() {
+	*x = PeerReport{}
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerReport) ProtoMessage() {}
+
+func (x *PeerReport) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerReport.ProtoReflect.Descriptor instead.
+func (*PeerReport) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PeerReport) GetAnswering() []uint32 {
+	if x != nil {
+		return x.Answering
+	}
+	return nil
+}
+
+func (x *PeerReport) GetSilent() []uint32 {
+	if x != nil {
+		return x.Silent
+	}
+	return nil
+}
+
+func (x *PeerReport) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
 // Open starts a session.
 type Open struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -704,7 +786,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[6]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +798,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[6]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +811,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{6}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Open) GetHello() *v11.Hello {
@@ -780,7 +862,7 @@ type Reports struct {
 
 func (x *Reports) Reset() {
 	*x = Reports{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[7]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +874,7 @@ func (x *Reports) String() string {
 func (*Reports) ProtoMessage() {}
 
 func (x *Reports) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[7]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +887,7 @@ func (x *Reports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reports.ProtoReflect.Descriptor instead.
 func (*Reports) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{7}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Reports) GetSequence() uint64 {
@@ -832,7 +914,7 @@ type TaskReport struct {
 
 func (x *TaskReport) Reset() {
 	*x = TaskReport{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[8]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -844,7 +926,7 @@ func (x *TaskReport) String() string {
 func (*TaskReport) ProtoMessage() {}
 
 func (x *TaskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[8]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -857,7 +939,7 @@ func (x *TaskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskReport.ProtoReflect.Descriptor instead.
 func (*TaskReport) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{8}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TaskReport) GetTask() []byte {
@@ -909,7 +991,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[9]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1003,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[9]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1016,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{9}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionResponse) GetParameters() *SessionParameters {
@@ -1030,7 +1112,7 @@ type SessionParameters struct {
 
 func (x *SessionParameters) Reset() {
 	*x = SessionParameters{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[10]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1124,7 @@ func (x *SessionParameters) String() string {
 func (*SessionParameters) ProtoMessage() {}
 
 func (x *SessionParameters) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[10]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1137,7 @@ func (x *SessionParameters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionParameters.ProtoReflect.Descriptor instead.
 func (*SessionParameters) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{10}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SessionParameters) GetHello() *v11.Hello {
@@ -1127,7 +1209,7 @@ type DesiredNodeState struct {
 
 func (x *DesiredNodeState) Reset() {
 	*x = DesiredNodeState{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[11]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1221,7 @@ func (x *DesiredNodeState) String() string {
 func (*DesiredNodeState) ProtoMessage() {}
 
 func (x *DesiredNodeState) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[11]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1234,7 @@ func (x *DesiredNodeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DesiredNodeState.ProtoReflect.Descriptor instead.
 func (*DesiredNodeState) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{11}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DesiredNodeState) GetRole() v1.Role {
@@ -1265,7 +1347,7 @@ type SessionEnd struct {
 
 func (x *SessionEnd) Reset() {
 	*x = SessionEnd{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[12]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1359,7 @@ func (x *SessionEnd) String() string {
 func (*SessionEnd) ProtoMessage() {}
 
 func (x *SessionEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[12]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1372,7 @@ func (x *SessionEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionEnd.ProtoReflect.Descriptor instead.
 func (*SessionEnd) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{12}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SessionEnd) GetReason() SessionEnd_Reason {
@@ -1345,7 +1427,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[13]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1439,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[13]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1452,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{13}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Assignments) GetHistory() []byte {
@@ -1461,7 +1543,7 @@ type FileData struct {
 
 func (x *FileData) Reset() {
 	*x = FileData{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[14]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1555,7 @@ func (x *FileData) String() string {
 func (*FileData) ProtoMessage() {}
 
 func (x *FileData) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[14]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1568,7 @@ func (x *FileData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileData.ProtoReflect.Descriptor instead.
 func (*FileData) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{14}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FileData) GetId() []byte {
@@ -1529,7 +1611,7 @@ type NetworkState struct {
 
 func (x *NetworkState) Reset() {
 	*x = NetworkState{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[15]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1623,7 @@ func (x *NetworkState) String() string {
 func (*NetworkState) ProtoMessage() {}
 
 func (x *NetworkState) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[15]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1636,7 @@ func (x *NetworkState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkState.ProtoReflect.Descriptor instead.
 func (*NetworkState) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{15}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NetworkState) GetDataPath() *DataPath {
@@ -1629,13 +1711,15 @@ type DataPath struct {
 	ResetAfter int64 `protobuf:"varint,6,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
 	// The floating addresses of the swarm. A node with feature level 5 receives them also if it has no other network object.
 	FloatingAddresses []*FloatingAddress `protobuf:"bytes,7,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Numbers of the peers that the node probes even if they have no task. These peers probe it too. From feature level 6.
+	Neighbors     []uint32 `protobuf:"varint,8,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DataPath) Reset() {
 	*x = DataPath{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[16]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1731,7 @@ func (x *DataPath) String() string {
 func (*DataPath) ProtoMessage() {}
 
 func (x *DataPath) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[16]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1744,7 @@ func (x *DataPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPath.ProtoReflect.Descriptor instead.
 func (*DataPath) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{16}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DataPath) GetNumber() uint32 {
@@ -1712,7 +1796,14 @@ func (x *DataPath) GetFloatingAddresses() []*FloatingAddress {
 	return nil
 }
 
-// NetworkPeer is another node that runs one of the tasks. A node that runs a task with a
+func (x *DataPath) GetNeighbors() []uint32 {
+	if x != nil {
+		return x.Neighbors
+	}
+	return nil
+}
+
+// NetworkPeer is a neighbor, or another node that runs one of the tasks. A node that runs a task with a
 // published address receives every node that has a number, because clients can connect to
 // any of them. A peer is missing while the managers do not know its address.
 type NetworkPeer struct {
@@ -1726,14 +1817,16 @@ type NetworkPeer struct {
 	WireguardKey     []byte `protobuf:"bytes,3,opt,name=wireguard_key,json=wireguardKey,proto3" json:"wireguard_key,omitempty"`
 	WireguardNextKey []byte `protobuf:"bytes,4,opt,name=wireguard_next_key,json=wireguardNextKey,proto3" json:"wireguard_next_key,omitempty"`
 	// The IPv6 address that the node advertises, if address is another one.
-	Ipv6Address   string `protobuf:"bytes,5,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	Ipv6Address string `protobuf:"bytes,5,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	// Its host name, for messages.
+	Hostname      string `protobuf:"bytes,6,opt,name=hostname,proto3" json:"hostname,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NetworkPeer) Reset() {
 	*x = NetworkPeer{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[17]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1838,7 @@ func (x *NetworkPeer) String() string {
 func (*NetworkPeer) ProtoMessage() {}
 
 func (x *NetworkPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[17]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1851,7 @@ func (x *NetworkPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkPeer.ProtoReflect.Descriptor instead.
 func (*NetworkPeer) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{17}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NetworkPeer) GetNumber() uint32 {
@@ -1796,6 +1889,13 @@ func (x *NetworkPeer) GetIpv6Address() string {
 	return ""
 }
 
+func (x *NetworkPeer) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
+}
+
 // Network is a network in which the node has a task.
 type Network struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1821,7 +1921,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[18]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +1933,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[18]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +1946,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{18}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Network) GetId() []byte {
@@ -1951,7 +2051,7 @@ type NetworkTask struct {
 
 func (x *NetworkTask) Reset() {
 	*x = NetworkTask{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[19]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2063,7 @@ func (x *NetworkTask) String() string {
 func (*NetworkTask) ProtoMessage() {}
 
 func (x *NetworkTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[19]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2076,7 @@ func (x *NetworkTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkTask.ProtoReflect.Descriptor instead.
 func (*NetworkTask) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{19}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NetworkTask) GetTask() []byte {
@@ -2098,7 +2198,7 @@ type NetworkService struct {
 
 func (x *NetworkService) Reset() {
 	*x = NetworkService{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[20]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2210,7 @@ func (x *NetworkService) String() string {
 func (*NetworkService) ProtoMessage() {}
 
 func (x *NetworkService) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[20]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2223,7 @@ func (x *NetworkService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkService.ProtoReflect.Descriptor instead.
 func (*NetworkService) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{20}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NetworkService) GetId() []byte {
@@ -2180,7 +2280,7 @@ type ObjectRef struct {
 
 func (x *ObjectRef) Reset() {
 	*x = ObjectRef{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[21]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2292,7 @@ func (x *ObjectRef) String() string {
 func (*ObjectRef) ProtoMessage() {}
 
 func (x *ObjectRef) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[21]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2305,7 @@ func (x *ObjectRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectRef.ProtoReflect.Descriptor instead.
 func (*ObjectRef) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{21}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ObjectRef) GetKind() ObjectKind {
@@ -2251,13 +2351,16 @@ type Assignment struct {
 	StopGrace int64 `protobuf:"varint,10,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	// Ids of the cluster volumes of the task, by name.
 	ClusterVolumes map[string][]byte `protobuf:"bytes,11,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The task belongs to an update that must keep the port of its HTTP or TCP check reachable. An answer on loopback alone
+	// does not make the task healthy. From feature level 6.
+	MustBeReachable bool `protobuf:"varint,12,opt,name=must_be_reachable,json=mustBeReachable,proto3" json:"must_be_reachable,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[22]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2269,7 +2372,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[22]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2282,7 +2385,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{22}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Assignment) GetTask() []byte {
@@ -2362,6 +2465,13 @@ func (x *Assignment) GetClusterVolumes() map[string][]byte {
 	return nil
 }
 
+func (x *Assignment) GetMustBeReachable() bool {
+	if x != nil {
+		return x.MustBeReachable
+	}
+	return false
+}
+
 // Template is one revision of a service, with the data of the service that the agent
 // needs.
 type Template struct {
@@ -2384,7 +2494,7 @@ type Template struct {
 
 func (x *Template) Reset() {
 	*x = Template{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[23]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2506,7 @@ func (x *Template) String() string {
 func (*Template) ProtoMessage() {}
 
 func (x *Template) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[23]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2519,7 @@ func (x *Template) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Template.ProtoReflect.Descriptor instead.
 func (*Template) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{23}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Template) GetService() []byte {
@@ -2490,7 +2600,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[24]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +2612,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[24]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +2625,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{24}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RelayRequest) GetHello() *v11.Hello {
@@ -2600,7 +2710,7 @@ type Liveness struct {
 
 func (x *Liveness) Reset() {
 	*x = Liveness{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[25]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2612,7 +2722,7 @@ func (x *Liveness) String() string {
 func (*Liveness) ProtoMessage() {}
 
 func (x *Liveness) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[25]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2625,7 +2735,7 @@ func (x *Liveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Liveness.ProtoReflect.Descriptor instead.
 func (*Liveness) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{25}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Liveness) GetNode() []byte {
@@ -2737,7 +2847,7 @@ type NodeReports struct {
 
 func (x *NodeReports) Reset() {
 	*x = NodeReports{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2749,7 +2859,7 @@ func (x *NodeReports) String() string {
 func (*NodeReports) ProtoMessage() {}
 
 func (x *NodeReports) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2762,7 +2872,7 @@ func (x *NodeReports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReports.ProtoReflect.Descriptor instead.
 func (*NodeReports) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{26}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeReports) GetNode() []byte {
@@ -2795,7 +2905,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2807,7 +2917,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2820,7 +2930,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{27}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RelayResponse) GetHello() *v11.Hello {
@@ -2868,7 +2978,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +2990,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +3003,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{28}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HeartbeatAck) GetNode() []byte {
@@ -2961,12 +3071,19 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\b \x01(\v2 .skep.dispatch.v1.NodeConditionsR\n" +
 	"conditions\x12\x18\n" +
-	"\aapplied\x18\t \x01(\x04R\aapplied\"\x9e\x01\n" +
+	"\aapplied\x18\t \x01(\x04R\aapplied\"\x95\x02\n" +
 	"\x0eNodeConditions\x12<\n" +
 	"\n" +
 	"conditions\x18\x01 \x03(\v2\x1c.skep.model.v1.NodeConditionR\n" +
 	"conditions\x12N\n" +
-	"\x12unresponsive_tasks\x18\x02 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\xa1\x01\n" +
+	"\x12unresponsive_tasks\x18\x02 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\x122\n" +
+	"\x05peers\x18\x03 \x01(\v2\x1c.skep.dispatch.v1.PeerReportR\x05peers\x12A\n" +
+	"\x0elog_disk_fault\x18\x04 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\"X\n" +
+	"\n" +
+	"PeerReport\x12\x1c\n" +
+	"\tanswering\x18\x01 \x03(\rR\tanswering\x12\x16\n" +
+	"\x06silent\x18\x02 \x03(\rR\x06silent\x12\x14\n" +
+	"\x05fault\x18\x03 \x01(\tR\x05fault\"\xa1\x01\n" +
 	"\x04Open\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x18\n" +
@@ -3052,7 +3169,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
 	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
-	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xa9\x02\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xc7\x02\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
@@ -3063,13 +3180,15 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x10checks_addresses\x18\x05 \x01(\bR\x0fchecksAddresses\x12\x1f\n" +
 	"\vreset_after\x18\x06 \x01(\x03R\n" +
 	"resetAfter\x12P\n" +
-	"\x12floating_addresses\x18\a \x03(\v2!.skep.dispatch.v1.FloatingAddressR\x11floatingAddresses\"\xb5\x01\n" +
+	"\x12floating_addresses\x18\a \x03(\v2!.skep.dispatch.v1.FloatingAddressR\x11floatingAddresses\x12\x1c\n" +
+	"\tneighbors\x18\b \x03(\rR\tneighbors\"\xd1\x01\n" +
 	"\vNetworkPeer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
 	"\rwireguard_key\x18\x03 \x01(\fR\fwireguardKey\x12,\n" +
 	"\x12wireguard_next_key\x18\x04 \x01(\fR\x10wireguardNextKey\x12!\n" +
-	"\fipv6_address\x18\x05 \x01(\tR\vipv6Address\"\xef\x01\n" +
+	"\fipv6_address\x18\x05 \x01(\tR\vipv6Address\x12\x1a\n" +
+	"\bhostname\x18\x06 \x01(\tR\bhostname\"\xef\x01\n" +
 	"\aNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -3107,7 +3226,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\x8e\x04\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\xba\x04\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3122,7 +3241,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"stop_grace\x18\n" +
 	" \x01(\x03R\tstopGrace\x12Y\n" +
-	"\x0fcluster_volumes\x18\v \x03(\v20.skep.dispatch.v1.Assignment.ClusterVolumesEntryR\x0eclusterVolumes\x1aA\n" +
+	"\x0fcluster_volumes\x18\v \x03(\v20.skep.dispatch.v1.Assignment.ClusterVolumesEntryR\x0eclusterVolumes\x12*\n" +
+	"\x11must_be_reachable\x18\f \x01(\bR\x0fmustBeReachable\x1aA\n" +
 	"\x13ClusterVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc4\x03\n" +
@@ -3240,7 +3360,7 @@ func file_skep_dispatch_v1_dispatch_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_dispatch_v1_dispatch_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(StreamKind)(0),              // 0: skep.dispatch.v1.StreamKind
 	(ObjectKind)(0),              // 1: skep.dispatch.v1.ObjectKind
@@ -3251,135 +3371,139 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*ConnectResponse)(nil),      // 6: skep.dispatch.v1.ConnectResponse
 	(*SessionRequest)(nil),       // 7: skep.dispatch.v1.SessionRequest
 	(*NodeConditions)(nil),       // 8: skep.dispatch.v1.NodeConditions
-	(*Open)(nil),                 // 9: skep.dispatch.v1.Open
-	(*Reports)(nil),              // 10: skep.dispatch.v1.Reports
-	(*TaskReport)(nil),           // 11: skep.dispatch.v1.TaskReport
-	(*SessionResponse)(nil),      // 12: skep.dispatch.v1.SessionResponse
-	(*SessionParameters)(nil),    // 13: skep.dispatch.v1.SessionParameters
-	(*DesiredNodeState)(nil),     // 14: skep.dispatch.v1.DesiredNodeState
-	(*SessionEnd)(nil),           // 15: skep.dispatch.v1.SessionEnd
-	(*Assignments)(nil),          // 16: skep.dispatch.v1.Assignments
-	(*FileData)(nil),             // 17: skep.dispatch.v1.FileData
-	(*NetworkState)(nil),         // 18: skep.dispatch.v1.NetworkState
-	(*DataPath)(nil),             // 19: skep.dispatch.v1.DataPath
-	(*NetworkPeer)(nil),          // 20: skep.dispatch.v1.NetworkPeer
-	(*Network)(nil),              // 21: skep.dispatch.v1.Network
-	(*NetworkTask)(nil),          // 22: skep.dispatch.v1.NetworkTask
-	(*NetworkService)(nil),       // 23: skep.dispatch.v1.NetworkService
-	(*ObjectRef)(nil),            // 24: skep.dispatch.v1.ObjectRef
-	(*Assignment)(nil),           // 25: skep.dispatch.v1.Assignment
-	(*Template)(nil),             // 26: skep.dispatch.v1.Template
-	(*RelayRequest)(nil),         // 27: skep.dispatch.v1.RelayRequest
-	(*Liveness)(nil),             // 28: skep.dispatch.v1.Liveness
-	(*NodeReports)(nil),          // 29: skep.dispatch.v1.NodeReports
-	(*RelayResponse)(nil),        // 30: skep.dispatch.v1.RelayResponse
-	(*HeartbeatAck)(nil),         // 31: skep.dispatch.v1.HeartbeatAck
-	nil,                          // 32: skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	nil,                          // 33: skep.dispatch.v1.Template.ServiceLabelsEntry
-	(*v1.NodeDescription)(nil),   // 34: skep.model.v1.NodeDescription
-	(v1.Farewell)(0),             // 35: skep.model.v1.Farewell
-	(*v1.NodeCondition)(nil),     // 36: skep.model.v1.NodeCondition
-	(*v1.UnresponsiveTask)(nil),  // 37: skep.model.v1.UnresponsiveTask
-	(*v11.Hello)(nil),            // 38: skep.rpc.v1.Hello
-	(*v1.TaskStatus)(nil),        // 39: skep.model.v1.TaskStatus
-	(*v12.ManagerList)(nil),      // 40: skep.ca.v1.ManagerList
-	(*ExclusiveLease)(nil),       // 41: skep.dispatch.v1.ExclusiveLease
-	(v1.Role)(0),                 // 42: skep.model.v1.Role
-	(*WitnessState)(nil),         // 43: skep.dispatch.v1.WitnessState
-	(*v1.TrustBundle)(nil),       // 44: skep.model.v1.TrustBundle
-	(*AssignedAttachments)(nil),  // 45: skep.dispatch.v1.AssignedAttachments
-	(*NetworkTeam)(nil),          // 46: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 47: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 48: skep.model.v1.DataPathEncryption
-	(*FloatingAddress)(nil),      // 49: skep.dispatch.v1.FloatingAddress
-	(*v1.Attachment)(nil),        // 50: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 51: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 52: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 53: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 54: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 55: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 56: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 57: skep.model.v1.RegistryAuth
-	(*v1.OneOff)(nil),            // 58: skep.model.v1.OneOff
+	(*PeerReport)(nil),           // 9: skep.dispatch.v1.PeerReport
+	(*Open)(nil),                 // 10: skep.dispatch.v1.Open
+	(*Reports)(nil),              // 11: skep.dispatch.v1.Reports
+	(*TaskReport)(nil),           // 12: skep.dispatch.v1.TaskReport
+	(*SessionResponse)(nil),      // 13: skep.dispatch.v1.SessionResponse
+	(*SessionParameters)(nil),    // 14: skep.dispatch.v1.SessionParameters
+	(*DesiredNodeState)(nil),     // 15: skep.dispatch.v1.DesiredNodeState
+	(*SessionEnd)(nil),           // 16: skep.dispatch.v1.SessionEnd
+	(*Assignments)(nil),          // 17: skep.dispatch.v1.Assignments
+	(*FileData)(nil),             // 18: skep.dispatch.v1.FileData
+	(*NetworkState)(nil),         // 19: skep.dispatch.v1.NetworkState
+	(*DataPath)(nil),             // 20: skep.dispatch.v1.DataPath
+	(*NetworkPeer)(nil),          // 21: skep.dispatch.v1.NetworkPeer
+	(*Network)(nil),              // 22: skep.dispatch.v1.Network
+	(*NetworkTask)(nil),          // 23: skep.dispatch.v1.NetworkTask
+	(*NetworkService)(nil),       // 24: skep.dispatch.v1.NetworkService
+	(*ObjectRef)(nil),            // 25: skep.dispatch.v1.ObjectRef
+	(*Assignment)(nil),           // 26: skep.dispatch.v1.Assignment
+	(*Template)(nil),             // 27: skep.dispatch.v1.Template
+	(*RelayRequest)(nil),         // 28: skep.dispatch.v1.RelayRequest
+	(*Liveness)(nil),             // 29: skep.dispatch.v1.Liveness
+	(*NodeReports)(nil),          // 30: skep.dispatch.v1.NodeReports
+	(*RelayResponse)(nil),        // 31: skep.dispatch.v1.RelayResponse
+	(*HeartbeatAck)(nil),         // 32: skep.dispatch.v1.HeartbeatAck
+	nil,                          // 33: skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	nil,                          // 34: skep.dispatch.v1.Template.ServiceLabelsEntry
+	(*v1.NodeDescription)(nil),   // 35: skep.model.v1.NodeDescription
+	(v1.Farewell)(0),             // 36: skep.model.v1.Farewell
+	(*v1.NodeCondition)(nil),     // 37: skep.model.v1.NodeCondition
+	(*v1.UnresponsiveTask)(nil),  // 38: skep.model.v1.UnresponsiveTask
+	(*v1.LogDiskFault)(nil),      // 39: skep.model.v1.LogDiskFault
+	(*v11.Hello)(nil),            // 40: skep.rpc.v1.Hello
+	(*v1.TaskStatus)(nil),        // 41: skep.model.v1.TaskStatus
+	(*v12.ManagerList)(nil),      // 42: skep.ca.v1.ManagerList
+	(*ExclusiveLease)(nil),       // 43: skep.dispatch.v1.ExclusiveLease
+	(v1.Role)(0),                 // 44: skep.model.v1.Role
+	(*WitnessState)(nil),         // 45: skep.dispatch.v1.WitnessState
+	(*v1.TrustBundle)(nil),       // 46: skep.model.v1.TrustBundle
+	(*AssignedAttachments)(nil),  // 47: skep.dispatch.v1.AssignedAttachments
+	(*NetworkTeam)(nil),          // 48: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 49: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 50: skep.model.v1.DataPathEncryption
+	(*FloatingAddress)(nil),      // 51: skep.dispatch.v1.FloatingAddress
+	(*v1.Attachment)(nil),        // 52: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 53: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 54: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 55: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 56: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 57: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 58: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 59: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 60: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
-	9,  // 1: skep.dispatch.v1.SessionRequest.open:type_name -> skep.dispatch.v1.Open
-	10, // 2: skep.dispatch.v1.SessionRequest.reports:type_name -> skep.dispatch.v1.Reports
-	34, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
-	35, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
+	10, // 1: skep.dispatch.v1.SessionRequest.open:type_name -> skep.dispatch.v1.Open
+	11, // 2: skep.dispatch.v1.SessionRequest.reports:type_name -> skep.dispatch.v1.Reports
+	35, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
+	36, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
 	8,  // 5: skep.dispatch.v1.SessionRequest.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	36, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
-	37, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	38, // 8: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
-	11, // 9: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
-	39, // 10: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
-	13, // 11: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
-	16, // 12: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
-	40, // 13: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
-	14, // 14: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
-	15, // 15: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
-	16, // 16: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
-	3,  // 17: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	41, // 18: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	38, // 19: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
-	42, // 20: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
-	43, // 21: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	44, // 22: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
-	2,  // 23: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
-	25, // 24: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
-	26, // 25: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
-	24, // 26: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
-	18, // 27: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
-	17, // 28: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	45, // 29: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
-	19, // 30: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	20, // 31: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	21, // 32: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	22, // 33: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	23, // 34: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	46, // 35: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	47, // 36: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	48, // 37: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	49, // 38: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
-	50, // 39: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	51, // 40: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	50, // 41: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	52, // 42: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	51, // 43: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 44: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	53, // 45: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	54, // 46: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	55, // 47: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	32, // 48: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	33, // 49: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	56, // 50: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	57, // 51: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	58, // 52: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	38, // 53: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 54: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 55: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	35, // 56: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	34, // 57: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 58: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 59: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	38, // 60: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 61: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 62: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	41, // 63: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 64: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 65: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 66: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 67: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 68: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 69: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 70: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 71: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	68, // [68:72] is the sub-list for method output_type
-	64, // [64:68] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	37, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
+	38, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	9,  // 8: skep.dispatch.v1.NodeConditions.peers:type_name -> skep.dispatch.v1.PeerReport
+	39, // 9: skep.dispatch.v1.NodeConditions.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	40, // 10: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
+	12, // 11: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
+	41, // 12: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
+	14, // 13: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
+	17, // 14: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
+	42, // 15: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
+	15, // 16: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
+	16, // 17: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
+	17, // 18: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
+	3,  // 19: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	43, // 20: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	40, // 21: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
+	44, // 22: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
+	45, // 23: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
+	46, // 24: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	2,  // 25: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
+	26, // 26: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
+	27, // 27: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
+	25, // 28: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
+	19, // 29: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
+	18, // 30: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
+	47, // 31: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
+	20, // 32: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	21, // 33: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	22, // 34: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	23, // 35: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	24, // 36: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	48, // 37: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	49, // 38: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	50, // 39: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	51, // 40: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
+	52, // 41: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	53, // 42: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	52, // 43: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	54, // 44: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	53, // 45: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 46: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	55, // 47: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	56, // 48: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	57, // 49: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	33, // 50: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	34, // 51: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	58, // 52: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	59, // 53: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	60, // 54: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	40, // 55: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	29, // 56: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	30, // 57: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	36, // 58: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	35, // 59: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 60: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	12, // 61: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	40, // 62: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	32, // 63: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 64: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	43, // 65: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 66: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	28, // 67: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 68: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 69: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	13, // 70: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	31, // 71: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 72: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 73: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	70, // [70:74] is the sub-list for method output_type
+	66, // [66:70] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3401,7 +3525,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_dispatch_proto_rawDesc), len(file_skep_dispatch_v1_dispatch_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

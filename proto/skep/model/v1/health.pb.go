@@ -21,6 +21,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ProbeAnswer states where a container has answered its HealthProbe. The value of a task never decreases.
+type ProbeAnswer int32
+
+const (
+	// The task has no probe or has not passed it yet, or its agent does not report the answer.
+	ProbeAnswer_PROBE_ANSWER_UNSPECIFIED ProbeAnswer = 0
+	// Only at 127.0.0.1 or ::1, which clients outside the container's network namespace cannot reach.
+	ProbeAnswer_PROBE_ANSWER_LOOPBACK ProbeAnswer = 1
+	// At an address of the container.
+	ProbeAnswer_PROBE_ANSWER_ADDRESS ProbeAnswer = 2
+)
+
+// Enum value maps for ProbeAnswer.
+var (
+	ProbeAnswer_name = map[int32]string{
+		0: "PROBE_ANSWER_UNSPECIFIED",
+		1: "PROBE_ANSWER_LOOPBACK",
+		2: "PROBE_ANSWER_ADDRESS",
+	}
+	ProbeAnswer_value = map[string]int32{
+		"PROBE_ANSWER_UNSPECIFIED": 0,
+		"PROBE_ANSWER_LOOPBACK":    1,
+		"PROBE_ANSWER_ADDRESS":     2,
+	}
+)
+
+func (x ProbeAnswer) Enum() *ProbeAnswer {
+	p := new(ProbeAnswer)
+	*p = x
+	return p
+}
+
+func (x ProbeAnswer) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ProbeAnswer) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_health_proto_enumTypes[0].Descriptor()
+}
+
+func (ProbeAnswer) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_health_proto_enumTypes[0]
+}
+
+func (x ProbeAnswer) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ProbeAnswer.Descriptor instead.
+func (ProbeAnswer) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{0}
+}
+
 // HealthCheck describes how the agent checks whether a container is healthy. Times are in
 // nanoseconds. An empty field has the value of the image, or else the default.
 type HealthCheck struct {
@@ -123,13 +176,16 @@ func (x *HealthCheck) GetProbe() *HealthProbe {
 	return nil
 }
 
-// HealthProbe is a check that needs no program: the agent connects to the loopback address of the container.
+// HealthProbe is a check that needs no program: the agent connects to the address of the container, or else to its
+// loopback address.
 type HealthProbe struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// TCP port.
 	Port uint32 `protobuf:"varint,1,opt,name=port,proto3" json:"port,omitempty"`
 	// Path and query of one GET request, beginning with "/". A status of 200 to 399 is healthy. Empty: a connection is enough.
-	HttpPath      string `protobuf:"bytes,2,opt,name=http_path,json=httpPath,proto3" json:"http_path,omitempty"`
+	HttpPath string `protobuf:"bytes,2,opt,name=http_path,json=httpPath,proto3" json:"http_path,omitempty"`
+	// An update succeeds although the port, which answered at the container's address before, now answers only on loopback.
+	AllowLoopback bool `protobuf:"varint,3,opt,name=allow_loopback,json=allowLoopback,proto3" json:"allow_loopback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,6 +234,13 @@ func (x *HealthProbe) GetHttpPath() string {
 	return ""
 }
 
+func (x *HealthProbe) GetAllowLoopback() bool {
+	if x != nil {
+		return x.AllowLoopback
+	}
+	return false
+}
+
 var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
@@ -190,10 +253,15 @@ const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\aretries\x18\x04 \x01(\rR\aretries\x12!\n" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
 	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x12S\n" +
-	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\">\n" +
+	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\"\x84\x01\n" +
 	"\vHealthProbe\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1b\n" +
-	"\thttp_path\x18\x02 \x01(\tR\bhttpPathB:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
+	"\thttp_path\x18\x02 \x01(\tR\bhttpPath\x12D\n" +
+	"\x0eallow_loopback\x18\x03 \x01(\bB\x1d\xa8\xbb\x18\x06\xba\xbb\x18\x15health-allow-loopbackR\rallowLoopback*`\n" +
+	"\vProbeAnswer\x12\x1c\n" +
+	"\x18PROBE_ANSWER_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15PROBE_ANSWER_LOOPBACK\x10\x01\x12\x18\n" +
+	"\x14PROBE_ANSWER_ADDRESS\x10\x02B:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
 
 var (
 	file_skep_model_v1_health_proto_rawDescOnce sync.Once
@@ -207,13 +275,15 @@ func file_skep_model_v1_health_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_health_proto_rawDescData
 }
 
+var file_skep_model_v1_health_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_skep_model_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_skep_model_v1_health_proto_goTypes = []any{
-	(*HealthCheck)(nil), // 0: skep.model.v1.HealthCheck
-	(*HealthProbe)(nil), // 1: skep.model.v1.HealthProbe
+	(ProbeAnswer)(0),    // 0: skep.model.v1.ProbeAnswer
+	(*HealthCheck)(nil), // 1: skep.model.v1.HealthCheck
+	(*HealthProbe)(nil), // 2: skep.model.v1.HealthProbe
 }
 var file_skep_model_v1_health_proto_depIdxs = []int32{
-	1, // 0: skep.model.v1.HealthCheck.probe:type_name -> skep.model.v1.HealthProbe
+	2, // 0: skep.model.v1.HealthCheck.probe:type_name -> skep.model.v1.HealthProbe
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
@@ -232,13 +302,14 @@ func file_skep_model_v1_health_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_health_proto_rawDesc), len(file_skep_model_v1_health_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_skep_model_v1_health_proto_goTypes,
 		DependencyIndexes: file_skep_model_v1_health_proto_depIdxs,
+		EnumInfos:         file_skep_model_v1_health_proto_enumTypes,
 		MessageInfos:      file_skep_model_v1_health_proto_msgTypes,
 	}.Build()
 	File_skep_model_v1_health_proto = out.File

@@ -1689,7 +1689,62 @@ func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
 func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27, 0}
+}
+
+type LogDiskFault_Cause int32
+
+const (
+	LogDiskFault_CAUSE_UNSPECIFIED LogDiskFault_Cause = 0
+	// An operation on the disk does not end.
+	LogDiskFault_CAUSE_HUNG LogDiskFault_Cause = 1
+	// The disk has no free space or no free inode, or a quota is used up.
+	LogDiskFault_CAUSE_FULL LogDiskFault_Cause = 2
+	// Writes fail for another reason, for example because the file system is read-only.
+	LogDiskFault_CAUSE_FAILING LogDiskFault_Cause = 3
+)
+
+// Enum value maps for LogDiskFault_Cause.
+var (
+	LogDiskFault_Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "CAUSE_HUNG",
+		2: "CAUSE_FULL",
+		3: "CAUSE_FAILING",
+	}
+	LogDiskFault_Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"CAUSE_HUNG":        1,
+		"CAUSE_FULL":        2,
+		"CAUSE_FAILING":     3,
+	}
+)
+
+func (x LogDiskFault_Cause) Enum() *LogDiskFault_Cause {
+	p := new(LogDiskFault_Cause)
+	*p = x
+	return p
+}
+
+func (x LogDiskFault_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LogDiskFault_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_model_proto_enumTypes[30].Descriptor()
+}
+
+func (LogDiskFault_Cause) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_model_proto_enumTypes[30]
+}
+
+func (x LogDiskFault_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LogDiskFault_Cause.Descriptor instead.
+func (LogDiskFault_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type VolumeSnapshot_Method int32
@@ -1731,11 +1786,11 @@ func (x VolumeSnapshot_Method) String() string {
 }
 
 func (VolumeSnapshot_Method) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[30].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[31].Descriptor()
 }
 
 func (VolumeSnapshot_Method) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[30]
+	return &file_skep_model_v1_model_proto_enumTypes[31]
 }
 
 func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
@@ -1744,7 +1799,7 @@ func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
 func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -4314,7 +4369,7 @@ type NodeDescription struct {
 	// IP addresses of the host, except loopback and link-local ones. At most 64. The containers of teams do not
 	// reach them. Written from feature level 4.
 	Addresses []string `protobuf:"bytes,28,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// Reason why the host cannot run containers with private users, as text. Empty: it can. Written from feature level 4.
+	// Reason why the host cannot run containers with user namespaces, as text. Empty: it can. Written from feature level 4.
 	UsernsFault string `protobuf:"bytes,29,opt,name=userns_fault,json=usernsFault,proto3" json:"userns_fault,omitempty"`
 	// The sockets at which the daemon serves Docker's API. At most 64. Written from feature level 4.
 	DockerSockets []*DockerSocket `protobuf:"bytes,30,rep,name=docker_sockets,json=dockerSockets,proto3" json:"docker_sockets,omitempty"`
@@ -4742,8 +4797,12 @@ type NodeStatus struct {
 	RestartLease int64 `protobuf:"varint,21,opt,name=restart_lease,json=restartLease,proto3" json:"restart_lease,omitempty"`
 	// Ordered by task id. Written from feature level 5.
 	UnresponsiveTasks []*UnresponsiveTask `protobuf:"bytes,22,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Absent: no fault of the node's data path is known. Written from feature level 6.
+	DataPathFault *DataPathFault `protobuf:"bytes,23,opt,name=data_path_fault,json=dataPathFault,proto3" json:"data_path_fault,omitempty"`
+	// Absent: the node can write the logs of its containers. Written from feature level 6.
+	LogDiskFault  *LogDiskFault `protobuf:"bytes,24,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -4895,6 +4954,103 @@ func (x *NodeStatus) GetUnresponsiveTasks() []*UnresponsiveTask {
 	return nil
 }
 
+func (x *NodeStatus) GetDataPathFault() *DataPathFault {
+	if x != nil {
+		return x.DataPathFault
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetLogDiskFault() *LogDiskFault {
+	if x != nil {
+		return x.LogDiskFault
+	}
+	return nil
+}
+
+// DataPathFault is the leader's verdict on a node that cannot exchange the packets of containers with other nodes.
+type DataPathFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fault is at this node: most of its peers do not reach it, or it has reported a cause.
+	Unreachable bool `protobuf:"varint,1,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	// The node has been unreachable for so long that its tasks are replaced.
+	Stuck bool `protobuf:"varint,2,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	// Log time at which the node became unreachable, or else at which it lost the first of lost_peers.
+	Since int64 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	// Why the node cannot open its end of the data path, in its own words. Empty: it has reported no cause.
+	Cause string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// Nodes that this node does not reach, although neither of the two is unreachable. Each of them lists this node too.
+	// The list has a limited length, and is ordered by node number.
+	LostPeers     []*DataPathFault_Peer `protobuf:"bytes,5,rep,name=lost_peers,json=lostPeers,proto3" json:"lost_peers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataPathFault) Reset() {
+	*x = DataPathFault{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataPathFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataPathFault) ProtoMessage() {}
+
+func (x *DataPathFault) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataPathFault.ProtoReflect.Descriptor instead.
+func (*DataPathFault) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *DataPathFault) GetUnreachable() bool {
+	if x != nil {
+		return x.Unreachable
+	}
+	return false
+}
+
+func (x *DataPathFault) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
+}
+
+func (x *DataPathFault) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *DataPathFault) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *DataPathFault) GetLostPeers() []*DataPathFault_Peer {
+	if x != nil {
+		return x.LostPeers
+	}
+	return nil
+}
+
 // UnresponsiveTask is a task that its agent cannot observe, start or stop now.
 type UnresponsiveTask struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4912,7 +5068,7 @@ type UnresponsiveTask struct {
 
 func (x *UnresponsiveTask) Reset() {
 	*x = UnresponsiveTask{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4924,7 +5080,7 @@ func (x *UnresponsiveTask) String() string {
 func (*UnresponsiveTask) ProtoMessage() {}
 
 func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4937,7 +5093,7 @@ func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
 func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UnresponsiveTask) GetTask() []byte {
@@ -4991,7 +5147,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5159,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5172,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -5034,6 +5190,70 @@ func (x *NodeCondition) GetMessage() string {
 }
 
 func (x *NodeCondition) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+// LogDiskFault means that a node drops the output of its containers, because it cannot write their logs. Unlike a
+// NodeCondition, it does not keep tasks from the node.
+type LogDiskFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Cause LogDiskFault_Cause     `protobuf:"varint,1,opt,name=cause,proto3,enum=skep.model.v1.LogDiskFault_Cause" json:"cause,omitempty"`
+	// The directory of the logs on the node.
+	Directory string `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
+	// Log time of the first report. The leader sets it.
+	Since         int64 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogDiskFault) Reset() {
+	*x = LogDiskFault{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogDiskFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogDiskFault) ProtoMessage() {}
+
+func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogDiskFault.ProtoReflect.Descriptor instead.
+func (*LogDiskFault) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *LogDiskFault) GetCause() LogDiskFault_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return LogDiskFault_CAUSE_UNSPECIFIED
+}
+
+func (x *LogDiskFault) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *LogDiskFault) GetSince() int64 {
 	if x != nil {
 		return x.Since
 	}
@@ -5066,7 +5286,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5078,7 +5298,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5091,7 +5311,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -5190,7 +5410,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5202,7 +5422,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5215,7 +5435,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -5296,7 +5516,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5308,7 +5528,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5321,7 +5541,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Claim) GetKind() string {
@@ -5379,7 +5599,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5391,7 +5611,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5404,7 +5624,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -5491,7 +5711,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5723,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5516,7 +5736,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5562,7 +5782,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5574,7 +5794,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5587,7 +5807,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5656,7 +5876,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5668,7 +5888,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +5901,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5743,7 +5963,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +5975,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +5988,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -5839,7 +6059,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +6071,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5864,7 +6084,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -5936,14 +6156,17 @@ type Service struct {
 	// complete. 0: no limit. From feature level 5.
 	Canaries uint64 `protobuf:"varint,44,opt,name=canaries,proto3" json:"canaries,omitempty"`
 	// Set for a job that RunService has created. It never changes. From feature level 5.
-	OneOff        *OneOff `protobuf:"bytes,45,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OneOff *OneOff `protobuf:"bytes,45,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
+	// The revision to which a rollback led before secrets or configs were rotated. The leader keeps this revision, but not the
+	// versions of the secrets and configs that it refers to. 0: there is none, or previous is that revision. From feature level 6.
+	PreviousRelease uint64 `protobuf:"varint,46,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5955,7 +6178,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5968,7 +6191,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -6125,6 +6348,13 @@ func (x *Service) GetOneOff() *OneOff {
 	return nil
 }
 
+func (x *Service) GetPreviousRelease() uint64 {
+	if x != nil {
+		return x.PreviousRelease
+	}
+	return 0
+}
+
 // WithheldNames are the names of a service that its former team was not allowed to publish. They stay out of certificates, and
 // resolve only in the networks that the team owned.
 type WithheldNames struct {
@@ -6141,7 +6371,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6153,7 +6383,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6166,7 +6396,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -6209,7 +6439,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6221,7 +6451,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6234,7 +6464,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -6302,7 +6532,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6544,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6557,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6479,7 +6709,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6491,7 +6721,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6504,7 +6734,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -6538,7 +6768,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6550,7 +6780,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6563,7 +6793,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -6582,7 +6812,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6594,7 +6824,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6607,7 +6837,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -6634,7 +6864,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6646,7 +6876,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6659,7 +6889,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6740,7 +6970,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6752,7 +6982,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6765,7 +6995,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6819,7 +7049,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6831,7 +7061,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6844,7 +7074,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6898,14 +7128,17 @@ type Revision struct {
 	Template *TaskTemplate          `protobuf:"bytes,4,opt,name=template,proto3" json:"template,omitempty"`
 	// Feature level that an agent needs to run this revision. An agent with a lower level
 	// would ignore a part of the template. 0: every agent can run it.
-	FeatureLevel  uint32 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FeatureLevel uint32 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// When this revision was created, the port of its HTTP or TCP check answered at the address of the service's containers.
+	// From feature level 6.
+	PortWasReachable bool `protobuf:"varint,6,opt,name=port_was_reachable,json=portWasReachable,proto3" json:"port_was_reachable,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6917,7 +7150,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6930,7 +7163,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6968,6 +7201,13 @@ func (x *Revision) GetFeatureLevel() uint32 {
 	return 0
 }
 
+func (x *Revision) GetPortWasReachable() bool {
+	if x != nil {
+		return x.PortWasReachable
+	}
+	return false
+}
+
 // TaskTemplate describes the tasks of a service.
 type TaskTemplate struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -7002,7 +7242,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7014,7 +7254,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7027,7 +7267,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -7126,7 +7366,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7138,7 +7378,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7151,7 +7391,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -7184,7 +7424,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7196,7 +7436,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7449,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -7266,7 +7506,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7278,7 +7518,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7291,7 +7531,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -7374,7 +7614,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7386,7 +7626,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7399,7 +7639,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -7615,7 +7855,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7627,7 +7867,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7640,7 +7880,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -7675,7 +7915,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7687,7 +7927,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7700,7 +7940,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Ulimit) GetName() string {
@@ -7767,7 +8007,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7779,7 +8019,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7792,7 +8032,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7929,7 +8169,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8181,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8194,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
@@ -8030,7 +8270,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8042,7 +8282,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8055,7 +8295,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Task) GetId() []byte {
@@ -8219,13 +8459,16 @@ type TaskStatus struct {
 	ExitCode *int32 `protobuf:"varint,6,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
 	// The task was rejected because the registry of its image did not answer. From feature level 5.
 	RegistryUnreachable bool `protobuf:"varint,8,opt,name=registry_unreachable,json=registryUnreachable,proto3" json:"registry_unreachable,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Where the container has answered its HTTP or TCP check. It can increase while the state stays RUNNING, and the managers
+	// keep it after the task has ended. From feature level 6.
+	ProbeAnswer   ProbeAnswer `protobuf:"varint,9,opt,name=probe_answer,json=probeAnswer,proto3,enum=skep.model.v1.ProbeAnswer" json:"probe_answer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8480,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8493,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -8295,6 +8538,13 @@ func (x *TaskStatus) GetRegistryUnreachable() bool {
 	return false
 }
 
+func (x *TaskStatus) GetProbeAnswer() ProbeAnswer {
+	if x != nil {
+		return x.ProbeAnswer
+	}
+	return ProbeAnswer_PROBE_ANSWER_UNSPECIFIED
+}
+
 // User is a person or program that calls managers with its own certificate. Managers read
 // the permissions from this record at each call, so a change takes effect at once.
 type User struct {
@@ -8324,7 +8574,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8336,7 +8586,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8349,7 +8599,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -8450,7 +8700,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8712,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8725,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8533,7 +8783,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8795,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8558,7 +8808,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Grant) GetTeam() string {
@@ -8622,7 +8872,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8634,7 +8884,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8647,7 +8897,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -8803,7 +9053,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8815,7 +9065,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8828,7 +9078,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8876,6 +9126,59 @@ func (x *TokenUse) GetVerdict() TokenVerdict {
 func (x *TokenUse) GetDecidedBy() string {
 	if x != nil {
 		return x.DecidedBy
+	}
+	return ""
+}
+
+// Peer is another node.
+type DataPathFault_Peer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Hostname      string                 `protobuf:"bytes,2,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataPathFault_Peer) Reset() {
+	*x = DataPathFault_Peer{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataPathFault_Peer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataPathFault_Peer) ProtoMessage() {}
+
+func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataPathFault_Peer.ProtoReflect.Descriptor instead.
+func (*DataPathFault_Peer) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26, 0}
+}
+
+func (x *DataPathFault_Peer) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *DataPathFault_Peer) GetHostname() string {
+	if x != nil {
+		return x.Hostname
 	}
 	return ""
 }
@@ -9197,7 +9500,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fGenericEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\x03\x10\n" +
-	"\"\x9b\x05\n" +
+	"\"\xa4\x06\n" +
 	"\n" +
 	"NodeStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.NodeStateR\x05state\x12\x18\n" +
@@ -9222,7 +9525,19 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"conditions\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x12#\n" +
 	"\rrestart_lease\x18\x15 \x01(\x03R\frestartLease\x12N\n" +
-	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\"\x9c\x02\n" +
+	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\x12D\n" +
+	"\x0fdata_path_fault\x18\x17 \x01(\v2\x1c.skep.model.v1.DataPathFaultR\rdataPathFault\x12A\n" +
+	"\x0elog_disk_fault\x18\x18 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\"\xed\x01\n" +
+	"\rDataPathFault\x12 \n" +
+	"\vunreachable\x18\x01 \x01(\bR\vunreachable\x12\x14\n" +
+	"\x05stuck\x18\x02 \x01(\bR\x05stuck\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\x12@\n" +
+	"\n" +
+	"lost_peers\x18\x05 \x03(\v2!.skep.model.v1.DataPathFault.PeerR\tlostPeers\x1a6\n" +
+	"\x04Peer\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\fR\x04node\x12\x1a\n" +
+	"\bhostname\x18\x02 \x01(\tR\bhostname\"\x9c\x02\n" +
 	"\x10UnresponsiveTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12;\n" +
 	"\x05cause\x18\x02 \x01(\x0e2%.skep.model.v1.UnresponsiveTask.CauseR\x05cause\x12#\n" +
@@ -9240,7 +9555,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rNodeCondition\x124\n" +
 	"\x04type\x18\x01 \x01(\x0e2 .skep.model.v1.NodeConditionTypeR\x04type\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
-	"\x05since\x18\x03 \x01(\x03R\x05since\"\xc2\x02\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\"\xce\x01\n" +
+	"\fLogDiskFault\x127\n" +
+	"\x05cause\x18\x01 \x01(\x0e2!.skep.model.v1.LogDiskFault.CauseR\x05cause\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x14\n" +
+	"\x05since\x18\x03 \x01(\x03R\x05since\"Q\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"CAUSE_HUNG\x10\x01\x12\x0e\n" +
+	"\n" +
+	"CAUSE_FULL\x10\x02\x12\x11\n" +
+	"\rCAUSE_FAILING\x10\x03\"\xc2\x02\n" +
 	"\vCertificate\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -9327,7 +9653,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xaa\b\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xd5\b\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -9351,7 +9677,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fimage_proofs\x18* \x03(\v2\x19.skep.model.v1.ImageProofR\vimageProofs\x12C\n" +
 	"\x0ewithheld_names\x18+ \x01(\v2\x1c.skep.model.v1.WithheldNamesR\rwithheldNames\x12\x1a\n" +
 	"\bcanaries\x18, \x01(\x04R\bcanaries\x12.\n" +
-	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x1aB\n" +
+	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x12)\n" +
+	"\x10previous_release\x18. \x01(\x04R\x0fpreviousRelease\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"j\n" +
@@ -9419,13 +9746,14 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1b\n" +
 	"\tproven_at\x18\x05 \x01(\x03R\bprovenAt\x12\x1f\n" +
 	"\vwaits_since\x18\x06 \x01(\x03R\n" +
-	"waitsSince\"\xc3\x01\n" +
+	"waitsSince\"\xf1\x01\n" +
 	"\bRevision\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x127\n" +
 	"\btemplate\x18\x04 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12#\n" +
-	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xc0\x05\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\x12,\n" +
+	"\x12port_was_reachable\x18\x06 \x01(\bR\x10portWasReachable\"\xc0\x05\n" +
 	"\fTaskTemplate\x12:\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x1c.skep.model.v1.ContainerSpecR\tcontainer\x12<\n" +
 	"\freservations\x18\x02 \x01(\v2\x18.skep.model.v1.ResourcesR\freservations\x12-\n" +
@@ -9566,7 +9894,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
 	"\thost_lost\x18\" \x01(\bR\bhostLost\x12 \n" +
 	"\vinterrupted\x18# \x01(\bR\vinterrupted\x12'\n" +
-	"\x0fcluster_volumes\x18$ \x03(\fR\x0eclusterVolumesJ\x04\b\x0f\x10\x1e\"\xec\x01\n" +
+	"\x0fcluster_volumes\x18$ \x03(\fR\x0eclusterVolumesJ\x04\b\x0f\x10\x1e\"\xab\x02\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
@@ -9574,7 +9902,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\bagent_at\x18\x03 \x01(\x03R\aagentAt\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
 	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01\x121\n" +
-	"\x14registry_unreachable\x18\b \x01(\bR\x13registryUnreachableB\f\n" +
+	"\x14registry_unreachable\x18\b \x01(\bR\x13registryUnreachable\x12=\n" +
+	"\fprobe_answer\x18\t \x01(\x0e2\x1a.skep.model.v1.ProbeAnswerR\vprobeAnswerB\f\n" +
 	"\n" +
 	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\x99\x03\n" +
 	"\x04User\x12'\n" +
@@ -9806,8 +10135,8 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_model_proto_rawDescData
 }
 
-var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 31)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -9839,270 +10168,280 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(TokenVerdict)(0),            // 27: skep.model.v1.TokenVerdict
 	(RenewalWait_Verdict)(0),     // 28: skep.model.v1.RenewalWait.Verdict
 	(UnresponsiveTask_Cause)(0),  // 29: skep.model.v1.UnresponsiveTask.Cause
-	(VolumeSnapshot_Method)(0),   // 30: skep.model.v1.VolumeSnapshot.Method
-	(*Meta)(nil),                 // 31: skep.model.v1.Meta
-	(*Cluster)(nil),              // 32: skep.model.v1.Cluster
-	(*UnlockKeyReservation)(nil), // 33: skep.model.v1.UnlockKeyReservation
-	(*Condemnation)(nil),         // 34: skep.model.v1.Condemnation
-	(*Condemned)(nil),            // 35: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),      // 36: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),              // 37: skep.model.v1.DataKey
-	(*KeyHolder)(nil),            // 38: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),          // 39: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),      // 40: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),               // 41: skep.model.v1.RootCA
-	(*RootLink)(nil),             // 42: skep.model.v1.RootLink
-	(*ExternalCA)(nil),           // 43: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),       // 44: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),         // 45: skep.model.v1.RootRotation
-	(*RootKey)(nil),              // 46: skep.model.v1.RootKey
-	(*FormerRoot)(nil),           // 47: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),      // 48: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),        // 49: skep.model.v1.RootStraggler
-	(*Node)(nil),                 // 50: skep.model.v1.Node
-	(*RenewalWait)(nil),          // 51: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),             // 52: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),      // 53: skep.model.v1.NodeDescription
-	(*DockerSocket)(nil),         // 54: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 55: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 56: skep.model.v1.NodeStatus
-	(*UnresponsiveTask)(nil),     // 57: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 58: skep.model.v1.NodeCondition
-	(*Certificate)(nil),          // 59: skep.model.v1.Certificate
-	(*Member)(nil),               // 60: skep.model.v1.Member
-	(*Claim)(nil),                // 61: skep.model.v1.Claim
-	(*File)(nil),                 // 62: skep.model.v1.File
-	(*FileSpec)(nil),             // 63: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 64: skep.model.v1.FileReference
-	(*Network)(nil),              // 65: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 66: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 67: skep.model.v1.Attachment
-	(*Service)(nil),              // 68: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 69: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 70: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 71: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 72: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 73: skep.model.v1.Replicated
-	(*Global)(nil),               // 74: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 75: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 76: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 77: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 78: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 79: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 80: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 81: skep.model.v1.Limits
-	(*Placement)(nil),            // 82: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 83: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 84: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 85: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 86: skep.model.v1.Mount
-	(*VolumeSnapshot)(nil),       // 87: skep.model.v1.VolumeSnapshot
-	(*Task)(nil),                 // 88: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 89: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 90: skep.model.v1.User
-	(*Login)(nil),                // 91: skep.model.v1.Login
-	(*Grant)(nil),                // 92: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 93: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 94: skep.model.v1.TokenUse
-	nil,                          // 95: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 96: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 97: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 98: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 99: skep.model.v1.Resources.GenericEntry
-	nil,                          // 100: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 101: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 102: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 103: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 104: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 105: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 106: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 107: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 108: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 109: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 110: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 111: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 112: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 113: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 114: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 115: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 116: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 117: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 118: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 119: skep.model.v1.ClusterVolumeReport
-	(*FileRotation)(nil),         // 120: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 121: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 122: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 123: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 124: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 125: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 126: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 127: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 128: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 129: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 130: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 131: skep.model.v1.Device
-	(BindRecursion)(0),           // 132: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 133: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 134: skep.model.v1.SlotMemory
+	(LogDiskFault_Cause)(0),      // 30: skep.model.v1.LogDiskFault.Cause
+	(VolumeSnapshot_Method)(0),   // 31: skep.model.v1.VolumeSnapshot.Method
+	(*Meta)(nil),                 // 32: skep.model.v1.Meta
+	(*Cluster)(nil),              // 33: skep.model.v1.Cluster
+	(*UnlockKeyReservation)(nil), // 34: skep.model.v1.UnlockKeyReservation
+	(*Condemnation)(nil),         // 35: skep.model.v1.Condemnation
+	(*Condemned)(nil),            // 36: skep.model.v1.Condemned
+	(*CondemnationEnd)(nil),      // 37: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 38: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 39: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 40: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 41: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 42: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 43: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 44: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 45: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 46: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 47: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 48: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 49: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 50: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 51: skep.model.v1.Node
+	(*RenewalWait)(nil),          // 52: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 53: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 54: skep.model.v1.NodeDescription
+	(*DockerSocket)(nil),         // 55: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 56: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 57: skep.model.v1.NodeStatus
+	(*DataPathFault)(nil),        // 58: skep.model.v1.DataPathFault
+	(*UnresponsiveTask)(nil),     // 59: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 60: skep.model.v1.NodeCondition
+	(*LogDiskFault)(nil),         // 61: skep.model.v1.LogDiskFault
+	(*Certificate)(nil),          // 62: skep.model.v1.Certificate
+	(*Member)(nil),               // 63: skep.model.v1.Member
+	(*Claim)(nil),                // 64: skep.model.v1.Claim
+	(*File)(nil),                 // 65: skep.model.v1.File
+	(*FileSpec)(nil),             // 66: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 67: skep.model.v1.FileReference
+	(*Network)(nil),              // 68: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 69: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 70: skep.model.v1.Attachment
+	(*Service)(nil),              // 71: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 72: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 73: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 74: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 75: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 76: skep.model.v1.Replicated
+	(*Global)(nil),               // 77: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 78: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 79: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 80: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 81: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 82: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 83: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 84: skep.model.v1.Limits
+	(*Placement)(nil),            // 85: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 86: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 87: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 88: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 89: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 90: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 91: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 92: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 93: skep.model.v1.User
+	(*Login)(nil),                // 94: skep.model.v1.Login
+	(*Grant)(nil),                // 95: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 96: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 97: skep.model.v1.TokenUse
+	nil,                          // 98: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 99: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 100: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 101: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 102: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 103: skep.model.v1.DataPathFault.Peer
+	nil,                          // 104: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 105: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 106: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 107: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 108: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 109: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 110: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 111: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 112: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 113: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 114: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 115: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 116: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 117: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 118: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 119: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 120: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 121: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 122: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 123: skep.model.v1.ClusterVolumeReport
+	(*FileRotation)(nil),         // 124: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 125: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 126: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 127: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 128: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 129: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 130: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 131: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 132: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 133: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 134: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 135: skep.model.v1.Device
+	(BindRecursion)(0),           // 136: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 137: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 138: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 139: skep.model.v1.ProbeAnswer
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
-	31,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	39,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	41,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	37,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	38,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
-	34,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	36,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	111, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
-	33,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	112, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	113, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	114, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
-	35,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
+	40,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	42,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	38,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	39,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
+	37,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	115, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
+	116, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	117, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	118, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	35,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	49,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	95,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	40,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	36,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	50,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	98,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	41,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	115, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	116, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	119, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	120, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	117, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	121, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	45,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	47,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	48,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	43,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	44,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	42,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	46,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	48,  // 27: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	49,  // 28: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	44,  // 29: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	45,  // 30: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	43,  // 31: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
 	7,   // 32: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	46,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	46,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	47,  // 33: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	47,  // 34: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
 	8,   // 35: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	43,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	44,  // 36: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
 	9,   // 37: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	49,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	31,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	52,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	50,  // 38: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	32,  // 39: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	53,  // 40: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
 	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	53,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	56,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	59,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	59,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	51,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	54,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	57,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	62,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	62,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	52,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	96,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	99,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	55,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	97,  // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	98,  // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	54,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	118, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	119, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	56,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	100, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	101, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	55,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	122, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	123, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
 	25,  // 58: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	99,  // 59: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	102, // 59: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
 	10,  // 60: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
 	12,  // 61: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	58,  // 62: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	57,  // 63: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	29,  // 64: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 65: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 66: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	31,  // 67: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 68: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	31,  // 69: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 70: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	63,  // 71: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	120, // 72: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	100, // 73: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	31,  // 74: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	66,  // 75: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	101, // 76: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	102, // 77: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	31,  // 78: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	71,  // 79: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	77,  // 80: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	70,  // 81: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	67,  // 82: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	121, // 83: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	122, // 84: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	103, // 85: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	123, // 86: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	69,  // 87: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	124, // 88: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	104, // 89: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	73,  // 90: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	74,  // 91: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	125, // 92: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	126, // 93: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	75,  // 94: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	75,  // 95: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	76,  // 96: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 97: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	72,  // 98: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	127, // 99: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 100: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 101: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 102: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 103: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 104: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 105: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	31,  // 106: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	79,  // 107: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	83,  // 108: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	55,  // 109: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	81,  // 110: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	82,  // 111: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	80,  // 112: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	72,  // 113: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	64,  // 114: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	64,  // 115: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	128, // 116: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	129, // 117: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	105, // 118: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	86,  // 119: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	106, // 120: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	85,  // 121: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	84,  // 122: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	130, // 123: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	131, // 124: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 125: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 126: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	107, // 127: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	108, // 128: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	132, // 129: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	87,  // 130: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	30,  // 131: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 132: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	89,  // 133: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	67,  // 134: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	133, // 135: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	134, // 136: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 137: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	31,  // 138: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 139: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	59,  // 140: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	59,  // 141: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	92,  // 142: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	91,  // 143: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	109, // 144: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 145: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	31,  // 146: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 147: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	110, // 148: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	94,  // 149: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 150: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 151: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	152, // [152:152] is the sub-list for method output_type
-	152, // [152:152] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	60,  // 62: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	59,  // 63: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	58,  // 64: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	61,  // 65: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	103, // 66: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 67: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 68: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 69: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 70: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 71: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 72: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 73: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 74: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	66,  // 75: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	124, // 76: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	104, // 77: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 78: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	69,  // 79: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	105, // 80: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	106, // 81: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 82: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	74,  // 83: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	80,  // 84: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	73,  // 85: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	70,  // 86: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	125, // 87: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	126, // 88: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	107, // 89: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	127, // 90: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	72,  // 91: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	128, // 92: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	108, // 93: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	76,  // 94: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	77,  // 95: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	129, // 96: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	130, // 97: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	78,  // 98: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	78,  // 99: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	79,  // 100: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 101: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	75,  // 102: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	131, // 103: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 104: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 105: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 106: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 107: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 108: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 109: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 110: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	82,  // 111: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	86,  // 112: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	56,  // 113: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	84,  // 114: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	85,  // 115: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	83,  // 116: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	75,  // 117: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	67,  // 118: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	67,  // 119: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	132, // 120: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	133, // 121: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	109, // 122: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	89,  // 123: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	110, // 124: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	88,  // 125: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	87,  // 126: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	134, // 127: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	135, // 128: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 129: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 130: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	111, // 131: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	112, // 132: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	136, // 133: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	90,  // 134: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 135: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 136: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	92,  // 137: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	70,  // 138: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	137, // 139: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	138, // 140: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 141: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	139, // 142: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	32,  // 143: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 144: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	62,  // 145: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	62,  // 146: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	95,  // 147: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	94,  // 148: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	113, // 149: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 150: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 151: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 152: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	114, // 153: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	97,  // 154: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 155: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 156: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	157, // [157:157] is the sub-list for method output_type
+	157, // [157:157] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10125,23 +10464,23 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[33].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[40].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[35].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[42].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[50].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[58].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[52].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[60].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[62].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
-			NumEnums:      31,
-			NumMessages:   80,
+			NumEnums:      32,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
