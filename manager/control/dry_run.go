@@ -29,7 +29,7 @@ const maxDryRunChanges = 10_000
 // TryChanges does a dry run: it runs the code of each request on a copy of the state, and returns the refusals.
 func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
 	if n := len(msg.GetChanges()); n > maxDryRunChanges {
-		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "dry run of %d changes: the limit is %d", n, maxDryRunChanges)
+		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "dry run of %d changes: at most %d", n, maxDryRunChanges)
 	}
 	d := dryRun{snap: s.snapshot(), volumes: s.NewDryRun(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}
 	resp := &controlv1.TryChangesResponse{}
