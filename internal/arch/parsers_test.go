@@ -46,6 +46,7 @@ var unfuzzed = map[string]string{
 	"agent/detached":                     "reads process ids from the kernel and from its own files",
 	"agent/exec/exectest":                "used only by tests",
 	"internal/imagetrust/imagetrusttest": "used only by tests",
+	"internal/nodefault":                 "reads the address of a connection, which a manager has recorded, with net/netip",
 	"internal/verifier":                  "passes the answer of skep-verify to encoding/json",
 	"manager/control/lookup":             "reads the images of stored revisions, which package servicespec has validated",
 	"manager/control/swarmcheck":         "reads the root certificate of the swarm",

@@ -18,7 +18,7 @@ const (
 	Down
 	Disconnected
 	ShuttingDown
-	Cloned
+	Blocked // the node has a fault that keeps all tasks away
 	Paused
 	Drained
 	Faulty // the node has a condition

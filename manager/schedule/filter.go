@@ -10,6 +10,7 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -47,12 +48,9 @@ var filters = []*filter{
 		words:   fixed("is shutting down", "are shutting down"),
 	},
 	{
-		cause:   Cloned,
-		refuses: func(s *nodeLoad, _ *Group) bool { return s.Cloned },
-		words: func(_ *Group, refused []*nodeLoad) string {
-			inspect := "cloned, see ctl node inspect " + refused[0].ref()
-			return count(len(refused), "is "+inspect, "are "+inspect)
-		},
+		cause:   Blocked,
+		refuses: func(s *nodeLoad, _ *Group) bool { return s.Fault != nil },
+		words:   faultWords(func(s *nodeLoad) *nodefault.Row { return s.Fault }),
 	},
 	{
 		cause: Paused,
@@ -85,11 +83,8 @@ var filters = []*filter{
 	},
 	{
 		cause:   NoNetworks,
-		refuses: func(s *nodeLoad, g *Group) bool { return g.Networks && s.NetworkFault },
-		words: func(_ *Group, refused []*nodeLoad) string {
-			fault := "cannot connect containers to networks, see ctl node inspect " + refused[0].ref()
-			return count(len(refused), fault, fault)
-		},
+		refuses: func(s *nodeLoad, g *Group) bool { return g.Networks && s.NetworkFault != nil },
+		words:   faultWords(func(s *nodeLoad) *nodefault.Row { return s.NetworkFault }),
 	},
 	{
 		cause:   NoUserns,

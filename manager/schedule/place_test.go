@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -123,7 +124,7 @@ func TestPlace(t *testing.T) {
 			nodes: []Node{ready(1, disk), ready(2, disk), ready(3, runtime),
 				ready(4, condition(99)), ready(5, condition(modelv1.NodeConditionType_NODE_CONDITION_TYPE_UNSPECIFIED))}},
 		{name: "a cloned node is named", n: 1, reason: "no suitable node among 2 (1 is cloned, see ctl node inspect dev1, 1 is paused)",
-			nodes: []Node{ready(1, func(n *Node) { n.Cloned = true }), ready(2, func(n *Node) { n.Availability = modelv1.Availability_AVAILABILITY_PAUSE })}},
+			nodes: []Node{ready(1, func(n *Node) { n.Fault = rowOf(nodefault.Cloned) }), ready(2, func(n *Node) { n.Availability = modelv1.Availability_AVAILABILITY_PAUSE })}},
 		{name: "every filter is counted", n: 1,
 			nodes: []Node{
 				ready(1, func(n *Node) { n.State = modelv1.NodeState_NODE_STATE_DOWN }),
@@ -196,7 +197,9 @@ func TestPlaceInvariants(t *testing.T) {
 			nodes = append(nodes, ready(n, func(n *Node) {
 				n.State = rapid.SampledFrom([]modelv1.NodeState{modelv1.NodeState_NODE_STATE_READY, modelv1.NodeState_NODE_STATE_READY, modelv1.NodeState_NODE_STATE_DOWN}).Draw(t, "state")
 				n.Availability = modelv1.Availability(rapid.IntRange(0, 3).Draw(t, "availability"))
-				n.NetworkFault = rapid.IntRange(0, 3).Draw(t, "network fault") == 0
+				if rapid.IntRange(0, 3).Draw(t, "network fault") == 0 {
+					n.NetworkFault = rowOf(nodefault.NetworkUnavailable)
+				}
 				n.Encrypts = rapid.Bool().Draw(t, "encrypts")
 				n.Condition = modelv1.NodeConditionType(max(0, rapid.IntRange(-6, 4).Draw(t, "condition")))
 				n.Labels = map[string]string{"zone": rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "zone")}

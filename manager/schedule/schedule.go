@@ -5,7 +5,7 @@
 // on it, one after the other. The Board records each placement. Equal boards and groups
 // give equal placements.
 //
-// Filters first exclude nodes by state, availability, conditions, feature level, networks,
+// Filters first exclude nodes by state, availability, the faults of package nodefault, feature level, networks,
 // constraints, platforms, devices, pinned and cluster volumes, reservations, ports and replicas per node. Nodes on which the tasks
 // fail come last. The scheduler then prefers the branch
 // of the spread preferences with the fewest tasks, then the node with the fewest tasks of
@@ -27,6 +27,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -45,15 +46,15 @@ type Node struct {
 	Stopping bool
 	// Cloned is true if two machines use the identity of the node.
 	Cloned bool
-	// NetworkFault is true if the node cannot connect containers to networks.
-	NetworkFault bool
+	// Fault keeps all new tasks off the node, and NetworkFault those with networks. Each is nil if the node has no such fault.
+	Fault, NetworkFault *nodefault.Row
 	// UsernsFault is the reason why the node cannot run containers with user namespaces, or "".
 	UsernsFault string
 	// Encrypts is true if the node can encrypt the packets of networks.
 	Encrypts bool
 	// OnlyIPv6 is true if other nodes reach this one only over IPv6.
 	OnlyIPv6 bool
-	// Condition is the first condition of the node, 0 if it has none.
+	// Condition keeps new tasks off the node, unless it has their data. It is 0 if the node has none.
 	Condition    modelv1.NodeConditionType
 	Labels       map[string]string
 	EngineLabels map[string]string
@@ -89,6 +90,7 @@ func ResourcesOf(r *modelv1.Resources) Resources {
 func NodeOf(n *modelv1.Node) Node {
 	d := n.GetDescription()
 	node, _ := id.FromBytes(n.GetId())
+	fault := nodefault.Restricting(n, nodefault.NoNewTasks)
 	return Node{
 		ID:              node,
 		Hostname:        d.GetHostname(),
@@ -98,12 +100,13 @@ func NodeOf(n *modelv1.Node) Node {
 		State:           n.GetStatus().GetState(),
 		Availability:    n.GetSpec().GetAvailability(),
 		Stopping:        n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
-		Cloned:          len(n.GetStatus().GetTwinBoot()) > 0,
-		NetworkFault:    d.GetNetworkFault() != "",
+		Cloned:          fault != nil && fault.Code == nodefault.Cloned,
+		Fault:           fault,
+		NetworkFault:    nodefault.Restricting(n, nodefault.NoTasksWithNetworks),
 		UsernsFault:     d.GetUsernsFault(),
 		Encrypts:        len(d.GetWireguardKey()) > 0,
 		OnlyIPv6:        d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
-		Condition:       conditionOf(n.GetStatus()),
+		Condition:       conditionOf(n),
 		Labels:          n.GetSpec().GetLabels(),
 		EngineLabels:    d.GetEngineLabels(),
 		OS:              d.GetOs(),

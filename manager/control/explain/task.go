@@ -352,7 +352,7 @@ var remedies = []schedule.Cause{
 	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoUserns, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
 	schedule.VolumeUnavailable, schedule.NoDriver, schedule.VolumeLimit,
-	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
+	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Blocked, schedule.OldVersion, schedule.Unreadable,
 	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, schedule.OtherTopology, // the task is meant for the other nodes, if there are any
 	schedule.OtherVolume, schedule.VolumeInUse, // then another node has the volume, and its refusal counts
 }

@@ -1,0 +1,49 @@
+package nodefault
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+)
+
+// The faults of a node that works, but is not kept up to date.
+const (
+	WrongClock      Code = "wrong_clock"
+	CertificateLate Code = "certificate_late"
+	OlderVersion    Code = "older_version"
+)
+
+var upkeepRows = []*Row{
+	{
+		Code: WrongClock, Severity: Warning, Name: "wrong clock",
+		Meaning: "The clock of the node differs from the clocks of the managers.",
+		applies: func(in Input) bool { return in.status().GetClockAhead() != 0 },
+		describe: func(in Input) Details {
+			ahead, direction := time.Duration(in.status().GetClockAhead()), "ahead of"
+			if ahead < 0 {
+				direction = "behind"
+			}
+			return Details{Text: fmt.Sprintf("its clock is %v %s the swarm's clock", ahead.Abs().Round(time.Second), direction), Command: "timedatectl", OnHost: true}
+		},
+	},
+	{
+		Code: CertificateLate, Severity: Warning, Name: "certificate not renewed",
+		Meaning: "The node has not renewed its certificate after 80 % of the certificate's lifetime.",
+		applies: func(in Input) bool { return hasCertificate(in, Late) },
+		describe: func(in Input) Details {
+			return inDaemonLog("it has not renewed its certificate, which expires in " + duration(time.Unix(0, in.Node.GetCurrent().GetNotAfter()).Sub(in.Clock)))
+		},
+	},
+	{
+		Code: OlderVersion, Severity: Info, Name: "older version", Effect: NoNewerTasks,
+		Meaning: "The agent does not support the feature level of the swarm.",
+		applies: func(in Input) bool { return featurelevel.HasOlderAgent(in.Node, in.FeatureLevel) },
+		describe: func(in Input) Details {
+			return Details{
+				Text:     fmt.Sprintf("it runs an older version, and gets no tasks that need feature level %d", in.FeatureLevel),
+				Evidence: []string{"version " + in.Node.GetDescription().GetVersion()}, Command: "ctl node ls",
+			}
+		},
+	},
+}

@@ -1,0 +1,35 @@
+package schedule
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/nodefault/nodefaulttest"
+)
+
+func rowOf(code nodefault.Code) *nodefault.Row {
+	rows := nodefault.Rows()
+	return rows[slices.IndexFunc(rows, func(r *nodefault.Row) bool { return r.Code == code })]
+}
+
+func TestEachFaultKeepsAwayTheTasksThatItsEffectNames(t *testing.T) {
+	t.Parallel()
+	for _, row := range nodefault.Rows() {
+		v, _ := nodefaulttest.Example(t, row, time.Unix(17e8, 0))
+		n := NodeOf(v.GetNode())
+		groups := map[string]*Group{"plain": {}, "data": {DataNode: n.ID}, "networks": {Networks: true}, "newer": {FeatureLevel: nodefaulttest.FeatureLevel}}
+		refused := map[nodefault.Effect][]string{
+			nodefault.NoNewTasks:          {"plain", "data", "networks", "newer"},
+			nodefault.OnlyTasksWithData:   {"plain", "networks", "newer"},
+			nodefault.NoTasksWithNetworks: {"networks"},
+			nodefault.NoNewerTasks:        {"newer"},
+		}[row.Effect]
+		for kind, g := range groups {
+			if reason, want := g.Refusal(&n), slices.Contains(refused, kind); (reason != "") != want {
+				t.Errorf("%s and a task of the kind %s: got the refusal %q, want one: %v", row.Code, kind, reason, want)
+			}
+		}
+	}
+}
