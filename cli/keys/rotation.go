@@ -93,7 +93,7 @@ func (rot *Rotation) check(v *controlv1.RootView) error {
 }
 
 // leftBehindHint describes what to do with nodes and users that did not renew.
-const leftBehindHint = `remove these nodes ("ctl node rm", for managers after "ctl node demote") and join them again ("ctl swarm leave --force", then "ctl swarm join"); issue new certificates to users: ctl user renew USER -o FILE`
+const leftBehindHint = `join these nodes again ("ctl swarm leave --force", then "ctl swarm join"; first "ctl node demote" for a manager), and then remove their old records with "ctl node rm ID"; issue new certificates to users: ctl user renew USER -o FILE`
 
 func (rot *Rotation) result(v *controlv1.RootView) error {
 	l := newCALine(v)
