@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/session"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,6 +17,7 @@ type conditions struct {
 	mu      sync.Mutex // guards the fields below; held for memory only
 	list    []*modelv1.NodeCondition
 	tasks   []*modelv1.UnresponsiveTask
+	peers   *dispatchv1.PeerReport
 	session *session.Client // nil while the agent does not run
 }
 
@@ -48,8 +50,13 @@ func (c *conditions) change(kind modelv1.NodeConditionType, next *modelv1.NodeCo
 		slices.SortFunc(list, func(a, b *modelv1.NodeCondition) int { return cmp.Compare(a.GetType(), b.GetType()) })
 	}
 	c.list = list // a copy, because sessions and callers hold the old list
+	c.send()
+}
+
+// send passes the current state to the session, if there is one. The caller holds c.mu.
+func (c *conditions) send() {
 	if c.session != nil {
-		c.session.SetConditions(c.list, c.tasks...)
+		c.session.SetConditions(&dispatchv1.NodeConditions{Conditions: c.list, UnresponsiveTasks: c.tasks, Peers: c.peers})
 	}
 }
 
@@ -57,12 +64,11 @@ func (c *conditions) change(kind modelv1.NodeConditionType, next *modelv1.NodeCo
 func (c *conditions) setTasks(tasks []*modelv1.UnresponsiveTask) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.tasks = tasks; c.session != nil {
-		c.session.SetConditions(c.list, c.tasks...)
-	}
+	c.tasks = tasks
+	c.send()
 }
 
-// reset removes all conditions before the agent runs.
+// reset removes all conditions before the agent runs. The report on the peers stays, because the network outlives a run.
 func (c *conditions) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,9 +81,15 @@ func (c *conditions) sendTo(client *session.Client) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.session = client
-	if client != nil {
-		client.SetConditions(c.list, c.tasks...)
-	}
+	c.send()
+}
+
+// SetPeers sends the results of the node's probes on the data path to the managers. The caller must not change report afterwards.
+func (a *Agent) SetPeers(report *dispatchv1.PeerReport) {
+	a.conditions.mu.Lock()
+	defer a.conditions.mu.Unlock()
+	a.conditions.peers = report
+	a.conditions.send()
 }
 
 // Conditions returns the conditions that keep new tasks from this node, ordered by type.

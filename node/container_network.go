@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // A containerNetwork connects the containers of a membership: the router of this host, and the
@@ -38,6 +39,7 @@ func (n *Node) newContainerNetwork(mem *member, key sealed.Secret) (*containerNe
 	}
 	if mem != nil {
 		cfg.OnKeptPorts, cfg.OnFloating = func(ports []string) { mem.agent.SetKeptPorts(ports) }, mem.reportFloating
+		cfg.OnPeers = func(report *dispatchv1.PeerReport) { mem.agent.SetPeers(report) }
 		me := mem.me
 		at := endpoint{advertise: me.Settings.Advertise}
 		cfg.Address, cfg.PreferIPv6 = cmp.Or(dataAddress(n.addresses(), me.Settings), at.ipv4()), at.isIPv6() && me.Settings.DataPath == ""

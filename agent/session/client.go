@@ -153,12 +153,12 @@ func (c *Client) Describe(d *modelv1.NodeDescription) {
 	}
 }
 
-// SetConditions sends the whole list of the node's conditions and unresponsive tasks: now, and with each new
-// session. It never blocks. The caller must not change the list afterwards.
-func (c *Client) SetConditions(list []*modelv1.NodeCondition, tasks ...*modelv1.UnresponsiveTask) {
+// SetConditions sends everything that the node knows about its faults: now, and with each new session. It never blocks. The
+// caller must not change all afterwards.
+func (c *Client) SetConditions(all *dispatchv1.NodeConditions) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conditions = &dispatchv1.NodeConditions{Conditions: list, UnresponsiveTasks: tasks}
+	c.conditions = all
 	c.conditionsVersion++
 	if c.main != nil {
 		notify(c.main.wake)

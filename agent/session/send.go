@@ -6,6 +6,8 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -95,7 +97,7 @@ func (w *writer) write(m *dispatchv1.SessionRequest) error {
 		m.Description, w.descriptionVersion = d, n
 	}
 	if list, n := w.session.client.newestConditions(); n != w.conditionsVersion {
-		if len(list.GetConditions())+len(list.GetUnresponsiveTasks()) > 0 || w.conditionsVersion > 0 { // a new session starts without conditions
+		if proto.Size(list) > 0 || w.conditionsVersion > 0 { // a new session starts without conditions
 			m.Conditions = list
 		}
 		w.conditionsVersion = n

@@ -58,7 +58,9 @@ type Inspection struct {
 // returns an error for the user if the request names no task of this node.
 func New(s *state.State, attached map[id.ID]bool, req *localv1.CheckNetworkRequest) (*Inspection, error) {
 	named := *s
-	named.NodeNames = req.GetNodeNames()
+	if names := req.GetNodeNames(); len(names) > 0 {
+		named.NodeNames = names
+	}
 	i := &Inspection{state: &named, down: req.GetDownNodes()}
 	if req.GetFrom() != "" {
 		if err := i.connect(req.GetFrom(), req.GetTo(), attached); err != nil {

@@ -261,7 +261,7 @@ func nodeFaults(s *state.State, want plan.Objects, have Observation, now time.Ti
 	return faults
 }
 
-// taskName returns "service.slot", or "service on node 3" for a task without a slot.
+// taskName returns "service.slot", or "service on dev03" for a task without a slot.
 func taskName(s *state.State, x id.ID) string {
 	t := s.Tasks.Get(x)
 	name := cmp.Or(s.Services.Get(t.Service).Name, "task "+x.String())
@@ -269,7 +269,7 @@ func taskName(s *state.State, x id.ID) string {
 	case s.Services.Get(t.Service).Name == "":
 		return name
 	case t.Slot == 0:
-		return fmt.Sprintf("%s on node %d", name, t.Node)
+		return name + " on " + cmp.Or(s.NodeNames[uint32(t.Node)], fmt.Sprintf("node %d", t.Node))
 	}
 	return fmt.Sprintf("%s.%d", name, t.Slot)
 }

@@ -3,7 +3,8 @@
 //
 // Call [Contacts.Exchange], read the result with Silent, wait as long as Pause returns, and repeat.
 //
-// The caller chooses the nodes to ask. Package state takes the tasks of silent nodes out of service.
+// The caller chooses the nodes to ask. Silent has a verdict within a second, with which package state takes the tasks of silent nodes
+// out of service. Survey has a slower and more certain one for the managers.
 //
 // Invariants:
 //   - An answer counts for the sender of its frame, which WireGuard has authenticated.
@@ -25,11 +26,12 @@ type Contacts struct {
 	socket *arpSocket  // nil: not open
 	router os.FileInfo // the namespace of socket
 	reachability
+	survey
 }
 
-// Exchange reads the answers and sends the next requests to the relevant nodes. It forgets all others, and does not wait. path
-// is that of the router's namespace.
-func (c *Contacts) Exchange(now time.Time, path string, self overlay.Number, relevant map[overlay.Number]none) error {
+// Exchange reads the answers and sends the next requests to the relevant and the surveyed nodes. It forgets all others, and does
+// not wait. path is that of the router's namespace.
+func (c *Contacts) Exchange(now time.Time, path string, self overlay.Number, relevant, surveyed map[overlay.Number]none) error {
 	router, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -47,7 +49,7 @@ func (c *Contacts) Exchange(now time.Time, path string, self overlay.Number, rel
 	if err != nil {
 		return fmt.Errorf("read from link %s: %w", overlay.VXLANLink, err)
 	}
-	for _, n := range c.update(now, relevant, answers) {
+	for _, n := range append(c.update(now, relevant, answers), c.updateSurvey(now, surveyed, answers)...) {
 		if err := c.socket.ask(n); err != nil {
 			return fmt.Errorf("send to link %s: %w", overlay.VXLANLink, err)
 		}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -15,6 +16,24 @@ func (s *State) NodesWithTasks() map[overlay.Number]none {
 	}
 	for _, r := range s.Tasks {
 		if n := r.Value.Node; s.Peers[n].IsValid() {
+			nodes[n] = none{}
+		}
+	}
+	return nodes
+}
+
+// NodesToSurvey returns the peers on which this node reports to the managers: its neighbors, and up to limit also the nodes in
+// withTasks. Of too many, it takes those whose numbers follow its own, so that each of them has reporters. Managers that
+// send no neighbors use no reports. s may be nil.
+func (s *State) NodesToSurvey(withTasks map[overlay.Number]none, limit int) map[overlay.Number]none {
+	if s == nil || len(s.Neighbors) == 0 {
+		return nil
+	}
+	others := slices.Sorted(maps.Keys(withTasks))
+	next, _ := slices.BinarySearch(others, s.Self)
+	nodes := map[overlay.Number]none{}
+	for _, n := range slices.Concat(s.Neighbors, others[next:], others[:next]) {
+		if len(nodes) < limit {
 			nodes[n] = none{}
 		}
 	}

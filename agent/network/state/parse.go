@@ -53,6 +53,11 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	for _, p := range in.GetPeers() {
 		errs = append(errs, wrap("node", p.GetAddress(), s.addPeer(p, preferIPv6)))
 	}
+	for _, number := range path.GetNeighbors() {
+		if n := overlay.Number(number); s.Peers[n].IsValid() {
+			s.Neighbors = append(s.Neighbors, n)
+		}
+	}
 	for _, n := range in.GetNetworks() {
 		errs = append(errs, wrap("network", n.GetName(), s.addNetwork(n)))
 	}
@@ -69,7 +74,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 
 // needsRouter reports whether a node needs a router for a state.
 func needsRouter(in *dispatchv1.NetworkState) bool {
-	return len(in.GetNetworks())+len(in.GetDataPath().GetFloatingAddresses()) > 0 ||
+	return len(in.GetNetworks())+len(in.GetDataPath().GetFloatingAddresses())+len(in.GetDataPath().GetNeighbors()) > 0 ||
 		slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts()) > 0 })
 }
 
@@ -182,6 +187,12 @@ func (s *State) addPeer(in *dispatchv1.NetworkPeer, preferIPv6 bool) error {
 		return err
 	}
 	n := overlay.Number(in.GetNumber())
+	if name := in.GetHostname(); name != "" {
+		if s.NodeNames == nil {
+			s.NodeNames = map[uint32]string{}
+		}
+		s.NodeNames[in.GetNumber()] = name
+	}
 	switch address = address.Unmap(); {
 	case n == s.Self:
 	case !address.Is4() && !s.Encrypted:
