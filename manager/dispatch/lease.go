@@ -103,6 +103,7 @@ type lease struct {
 	// the status.
 	reported []*modelv1.NodeCondition
 	changes  map[modelv1.NodeConditionType]conditionChange
+	dataPath dataPathState
 }
 
 // never is the tick of an event that has not happened.
@@ -481,6 +482,6 @@ func cloneStatus(s *modelv1.NodeStatus) *modelv1.NodeStatus {
 		Shown:      s.GetShown(),
 		ClockAhead: s.GetClockAhead(), ClockBy: s.GetClockBy(), TwinBoot: s.GetTwinBoot(), TwinAddress: s.GetTwinAddress(),
 		Conditions: s.GetConditions(), WireguardSharedKey: s.GetWireguardSharedKey(), RestartLease: s.GetRestartLease(),
-		UnresponsiveTasks: s.GetUnresponsiveTasks(),
+		UnresponsiveTasks: s.GetUnresponsiveTasks(), DataPathFault: s.GetDataPathFault(),
 	}
 }

@@ -73,7 +73,7 @@ func sanitize(req *dispatchv1.SessionRequest) error {
 // sanitizeConditions returns the known conditions, each once and ordered by type. It drops
 // ASSIGNMENTS_BEHIND, because only the manager sets that one.
 func sanitizeConditions(c *dispatchv1.NodeConditions) *dispatchv1.NodeConditions {
-	out := &dispatchv1.NodeConditions{UnresponsiveTasks: sanitizeUnresponsive(c.GetUnresponsiveTasks())}
+	out := &dispatchv1.NodeConditions{UnresponsiveTasks: sanitizeUnresponsive(c.GetUnresponsiveTasks()), Peers: sanitizePeers(c.GetPeers())}
 	for _, one := range c.GetConditions() {
 		kind := one.GetType()
 		if modelv1.NodeConditionType_name[int32(kind)] == "" || kind == modelv1.NodeConditionType_NODE_CONDITION_TYPE_UNSPECIFIED ||

@@ -5,6 +5,7 @@
 //
 // A node with a task in a network receives the other tasks, services and nodes of this network. Every node receives the
 // services that publish ports, with their tasks. A node with a task of a team also receives that team and the addresses of all nodes.
+// While any service needs the data path, every node also receives a few neighbors, which it probes.
 //
 // Invariant: the networks that Refresh reads are not older than the tasks of the node in the snapshot that it returns.
 package netstate
@@ -58,6 +59,9 @@ type Networks struct {
 	// was removed after its stay.
 	changedAt  int64
 	departures []departure // in the order of their time
+	neighbors  neighborhood
+	// crossingSets is the number of sets whose scope crosses nodes.
+	crossingSets int
 }
 
 // New returns the networks of the state in s.
@@ -112,11 +116,12 @@ func (u *usedObject) use(s networkScope) int {
 func (n *Networks) Run(ctx context.Context) error {
 	for {
 		n.mu.Lock()
-		n.update()
+		snap := n.update()
 		var over <-chan time.Time // nil: no node stays
 		if left := n.endStays(time.Now()); left > 0 {
 			over = time.After(left)
 		}
+		n.updateNeighbors(snap) // the last set of a network can end with a stay
 		n.wakeSessions()
 		changes := n.watch.C()
 		n.mu.Unlock()
@@ -148,6 +153,7 @@ func (n *Networks) update() *store.Snapshot {
 			n.readChanged(snap, c)
 		}
 	}
+	n.updateNeighbors(snap)
 	n.index, n.changedAt = snap.Index(), snap.LogTime().UnixNano()
 	return snap
 }
@@ -200,6 +206,7 @@ func (n *Networks) readAll(snap *store.Snapshot) {
 // readNode reads a node and reports whether the objects of its tasks can have changed with it.
 func (n *Networks) readNode(snap *store.Snapshot, node id.ID) bool {
 	was, now := n.nodes[node], networkNodeOf(snap.Node(node))
+	n.neighbors.nodesChanged = true
 	n.read(snap, peerKey(now.number))
 	if !canPassOn(snap.Node(node)) {
 		n.endStay(peerKey(now.number))
@@ -320,6 +327,13 @@ func (n *Networks) set(s networkScope, k objectKey, o *networkObject) {
 	if now == nil {
 		delete(n.sets, s)
 	}
+	switch {
+	case !s.crossesNodes():
+	case was == nil:
+		n.crossingSets++
+	case now == nil:
+		n.crossingSets--
+	}
 }
 
 // wakeSessions wakes the sessions whose sets have changed since they read them.
@@ -353,7 +367,7 @@ func (n *Networks) ofNode(number uint32) nodeNetworks {
 	add(networkScope{kind: published})
 	for _, v := range uses {
 		switch v.scope.kind {
-		case publishing: // by itself
+		case publishing, neighborsOfNode: // by itself, and by other nodes
 		case published:
 			add(networkScope{kind: publishing})
 		default:

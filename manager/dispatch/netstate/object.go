@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/dispatch/datapath"
 	"github.com/skep-project/skep/manager/dispatch/encoded"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -130,7 +131,9 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 		n := snap.NodeByNumber(uint32(k.number)) //nolint:gosec // the number of a node
 		if address := store.DataAddressOf(n); address != "" {
 			d := n.GetDescription()
-			peer := &dispatchv1.NetworkPeer{Number: n.GetNumber(), Address: address, WireguardKey: d.GetWireguardKey(), WireguardNextKey: d.GetWireguardNextKey()}
+			peer := &dispatchv1.NetworkPeer{
+				Number: n.GetNumber(), Hostname: datapath.NameOf(n), Address: address, WireguardKey: d.GetWireguardKey(), WireguardNextKey: d.GetWireguardNextKey(),
+			}
 			if d.GetDataAddress() != "" && !d.GetDataAddressChosen() {
 				peer.Ipv6Address = store.AddressOf(n)
 			}

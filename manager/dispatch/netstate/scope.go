@@ -12,7 +12,7 @@ import (
 type networkScope struct {
 	kind    scopeKind
 	network id.ID  // only for inNetwork and inIsolatedNetwork
-	node    uint32 // only for inIsolatedNetwork and teamsOfNode
+	node    uint32 // only for inIsolatedNetwork, teamsOfNode and neighborsOfNode
 }
 
 type scopeKind uint8
@@ -34,6 +34,8 @@ const (
 	teamsOfNode
 	// withTeams selects the nodes that run a task of a team. They need the hosts of all nodes.
 	withTeams
+	// neighborsOfNode selects one node. It needs the peers that it probes without tasks.
+	neighborsOfNode
 )
 
 // scopesOf returns the scopes in which an object itself and those to which it refers are needed.

@@ -69,12 +69,15 @@ type Session struct {
 	accepted        bool // by the agent
 	acceptsTeams    bool
 	acceptsFloating bool
+	probesNeighbors bool
 	wake            chan<- struct{} // of the session
 
 	// current has the sets that Refresh has read. Only the session's goroutine writes it,
 	// and it holds networks.mu to do so.
 	current nodeNetworks
 	number  uint32 // of the node; a removed node keeps its last one
+	// neighbors has the numbers of the node's neighbors in current.
+	neighbors []uint32
 	// changedAt is networks.changedAt at the first change after current, 0 if there is none. networks.mu guards it.
 	changedAt int64
 
@@ -89,6 +92,7 @@ func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Se
 	s := &Session{
 		networks: n, node: node, wake: wake, accepted: agentLevel >= featurelevel.Second,
 		acceptsTeams: agentLevel >= featurelevel.Fourth, acceptsFloating: agentLevel >= featurelevel.Fifth,
+		probesNeighbors: agentLevel >= featurelevel.Sixth,
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -132,6 +136,10 @@ func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
 	current := n.ofNode(number)
 	if s.acceptsTeams {
 		current = append(current, n.forTeams(number)...)
+	}
+	if s.probesNeighbors {
+		scope := networkScope{kind: neighborsOfNode, node: number}
+		current, s.neighbors = append(current, nodeNetwork{scope, n.sets[scope]}), n.neighbors.byNode[number]
 	}
 	if s.changedAt == 0 && !slices.Equal(s.current, current) { // this session reads the change first
 		s.changedAt = n.changedAt
@@ -201,7 +209,7 @@ func (s *Session) newDataPath(snap *store.Snapshot, addresses []*dispatchv1.Floa
 	return &dispatchv1.DataPath{
 		Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu(),
 		ChecksAddresses: snap.Cluster().GetChecksAddresses(), ResetAfter: int64(resetAfter(snap.Cluster().GetSpec())),
-		FloatingAddresses: addresses,
+		FloatingAddresses: addresses, Neighbors: s.neighbors,
 	}
 }
 

@@ -1,0 +1,94 @@
+package datapath
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const (
+	// minWitnesses is the number of peers that must report a node as silent before it is unreachable.
+	minWitnesses = 2
+	// stuckAfter is the time after which the tasks of an unreachable node are replaced. With the time that agents and the leader
+	// need for their verdicts, this is about a minute after the fault began, as for other unhealthy nodes.
+	stuckAfter = 35 * time.Second
+	// maxLostPeers limits the lost peers of a node. Further pairs are not stored or probed as neighbors.
+	maxLostPeers = 8
+)
+
+// Judge returns the fault of each member in the same order, nil for a member without one. now is the log time.
+func Judge(members []Member, now time.Time) []*modelv1.DataPathFault {
+	g := graphOf(members)
+	majority := g.majority()
+	faults := make([]*modelv1.DataPathFault, len(members))
+	for i, m := range members {
+		faults[i] = judgeNode(m, g.votesOn(i, nil), g.votesOn(i, majority), majority[i], now)
+	}
+	addLostPeers(members, g, faults, now)
+	return faults
+}
+
+// judgeNode returns the fault of a member that is unreachable, or nil. all are the votes of all its peers, and trusted those of the
+// majority.
+func judgeNode(m Member, all, trusted votes, inMajority bool, now time.Time) *modelv1.DataPathFault {
+	was := m.Fault.GetUnreachable()
+	if !m.Connected {
+		if was {
+			return m.Fault
+		}
+		return nil
+	}
+	cause := m.Report.GetFault()
+	proven := cause != "" || !inMajority && trusted.convict()
+	repaired := all.answering > 0 && !all.convict()
+	if !proven && (!was || repaired) {
+		return nil
+	}
+	fault := &modelv1.DataPathFault{Unreachable: true, Since: now.UnixNano(), Cause: cause}
+	if !was {
+		return fault
+	}
+	fault.Since = m.Fault.GetSince()
+	if hasResults := len(m.Report.GetAnswering())+len(m.Report.GetSilent()) > 0; cause == "" && !hasResults {
+		fault.Cause = m.Fault.GetCause() // its daemon has just started
+	}
+	switch {
+	case proven:
+		fault.Stuck = m.Fault.GetStuck() || now.Sub(time.Unix(0, fault.GetSince())) >= stuckAfter
+	case all.silent < minWitnesses: // reports are missing; otherwise the outage has become a general one
+		fault.Stuck = m.Fault.GetStuck()
+	}
+	return fault
+}
+
+// addLostPeers adds the broken pairs to faults. It leaves out those that an unreachable node explains.
+func addLostPeers(members []Member, g *graph, faults []*modelv1.DataPathFault, now time.Time) {
+	pairs := slices.DeleteFunc(storedPairs(members), func(p pair) bool { return g.links[p].works() })
+	for _, p := range slices.SortedFunc(maps.Keys(g.links), comparePairs) {
+		if g.links[p].isBroken() {
+			pairs = append(pairs, p)
+		}
+	}
+	lost := make([][]int, len(members))
+	accepts := func(i int) bool { return !faults[i].GetUnreachable() && len(lost[i]) < maxLostPeers }
+	for _, p := range pairs {
+		if accepts(p.low) && accepts(p.high) && !slices.Contains(lost[p.low], p.high) {
+			lost[p.low], lost[p.high] = append(lost[p.low], p.high), append(lost[p.high], p.low)
+		}
+	}
+	for i, peers := range lost {
+		if len(peers) == 0 {
+			continue
+		}
+		faults[i] = &modelv1.DataPathFault{Since: now.UnixNano()}
+		if old := members[i].Fault; old != nil {
+			faults[i].Since = old.GetSince()
+		}
+		slices.Sort(peers)
+		for _, peer := range peers {
+			faults[i].LostPeers = append(faults[i].LostPeers, &modelv1.DataPathFault_Peer{Node: members[peer].ID.Bytes(), Hostname: members[peer].Name})
+		}
+	}
+}
