@@ -41,9 +41,11 @@ func IsUp(n *modelv1.Node) bool {
 	return s.GetState() == modelv1.NodeState_NODE_STATE_READY && s.GetFarewell() != modelv1.Farewell_FAREWELL_HOST_DOWN
 }
 
-// IsLastResort reports whether a node is drained or has a hung disk. It is a candidate only while no preferred node is one.
+// IsLastResort reports whether a node is drained, has a hung disk or is unreachable for other nodes. It is a candidate only while
+// no preferred node is one.
 func IsLastResort(n *modelv1.Node) bool {
-	return n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN || sickness.OfNode(n.GetStatus()) == sickness.Disk
+	return n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN || sickness.OfNode(n.GetStatus()) == sickness.Disk ||
+		n.GetStatus().GetDataPathFault().GetUnreachable()
 }
 
 // IsPreferred reports whether a node is up and no last resort.

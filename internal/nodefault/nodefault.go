@@ -28,6 +28,7 @@ var table = slices.Concat(
 	contactRows,
 	hostRows,
 	networkRows,
+	dataPathRows,
 	managerRows,
 	upkeepRows,
 )

@@ -39,6 +39,8 @@ const (
 	// OnlyTasksWithData means that the node gets only tasks that cannot run elsewhere, because the node has their data.
 	OnlyTasksWithData
 	NoTasksWithNetworks
+	// LastChoiceWithNetworks means that the node gets a task that exchanges packets with other nodes only if no other node can take it.
+	LastChoiceWithNetworks
 	// NoNewerTasks means that the node gets no tasks that need a higher feature level. The scheduler compares the levels itself.
 	NoNewerTasks
 )
@@ -46,11 +48,12 @@ const (
 // String returns which new tasks the node gets, for the manual.
 func (e Effect) String() string {
 	return [...]string{
-		NoEffect:            "all",
-		NoNewTasks:          "none",
-		OnlyTasksWithData:   "only if the node has their data",
-		NoTasksWithNetworks: "only without networks",
-		NoNewerTasks:        "only if the agent supports their settings",
+		NoEffect:               "all",
+		NoNewTasks:             "none",
+		OnlyTasksWithData:      "only if the node has their data",
+		NoTasksWithNetworks:    "only without networks",
+		LastChoiceWithNetworks: "with shared networks or published ports, only if no other node can take them",
+		NoNewerTasks:           "only if the agent supports their settings",
 	}[e]
 }
 

@@ -45,6 +45,8 @@ type Task struct {
 	// Unresponsive is true if the node cannot observe, start or stop the task, and Stuck if that has lasted too long.
 	// ProgramEnded is true if the node knows that no process of such a task is left.
 	Unresponsive, Stuck, ProgramEnded bool
+	// Stranded is true if the task should leave its node, because the other nodes cannot reach it there. The node still controls it.
+	Stranded bool
 	// WritesData is true if a second task beside this one could damage data. It is set only on a node with a fault.
 	WritesData bool
 

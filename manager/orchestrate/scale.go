@@ -77,7 +77,7 @@ func (p *planner) sortByWorth(slots []*plannedSlot) {
 		switch {
 		case !s.Incumbent.Runs():
 			idle = append(idle, s)
-		case s.Incumbent.Leaves(), s.Incumbent.Unresponsive:
+		case s.Incumbent.Leaves(), s.Incumbent.Unresponsive, s.Incumbent.Stranded:
 			leaving = append(leaving, s)
 		default:
 			staying = append(staying, s)

@@ -21,15 +21,15 @@ func (p *planner) givesUp(t *Task) bool {
 	return p.replaceable(t)
 }
 
-// evacuate makes a stuck incumbent that may serve leave its node. Its successor starts first, whatever the update policy, and
-// continues while the incumbent is unresponsive.
+// evacuate makes a stuck or stranded incumbent that may serve leave its node. Its successor starts first, whatever the update policy, and
+// continues while the incumbent is unresponsive or stranded.
 func (p *planner) evacuate(s *plannedSlot) {
 	t := s.Incumbent
-	if !t.Live() || !t.Unresponsive || t.WritesData {
+	if !t.Live() || !t.Unresponsive && !t.Stranded || t.WritesData {
 		return
 	}
 	begun := s.Successor.Placed() && !p.global() && !s.Successor.Held() // it can have taken the last room
-	if begun || t.Stuck && p.replaceable(t) {
+	if begun && !s.Successor.Stranded || (t.Stuck || t.Stranded) && p.replaceable(t) {
 		s.evacuates, t.StopReason = true, p.Nodes[t.Node].fault()
 	}
 }

@@ -36,7 +36,7 @@ type round struct {
 	stoppingExcesses map[string]string
 	// hasOldAgents is true if a node that is not Down is below feature level 4.
 	hasOldAgents bool
-	// hasFaultyNodes is true if a node is sick or has a condition.
+	// hasFaultyNodes is true if a node is sick, has a condition or strands its tasks.
 	hasFaultyNodes bool
 	// suspects are the last choices of all services, each with the result of lastSick.
 	suspects map[id.ID]int64
@@ -91,7 +91,7 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r.reapNodes = make(map[id.ID]reap.Node, len(w.nodes))
 	for node, f := range w.nodes {
 		r.reapNodes[node] = f.reap
-		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty()
+		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty() || f.strands
 		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
 		if at := w.lastSick(f); at != 0 {
 			r.suspects[node] = at
@@ -188,7 +188,7 @@ func (r *round) group(rev revision) *schedule.Group {
 	}
 	g.Unreadable = cmp.Or(g.Unreadable, r.brokenRules(rev, team))
 	g.Encrypted = r.snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
-	g.LastChoices = r.suspects
+	g.LastChoices, g.NeedsDataPath = r.suspects, r.needsDataPath(rev)
 	r.groups[rev] = &g
 	return &g
 }

@@ -125,6 +125,7 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 	planned.MayRun = r.snap.MayRun(t)
 	if r.hasFaultyNodes {
 		r.addSickness(&planned, t)
+		planned.Stranded = r.isStranded(t)
 	}
 	return planned
 }

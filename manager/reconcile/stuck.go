@@ -118,7 +118,8 @@ func (sp *servicePlanner) refuges(t *store.Task) []id.ID {
 		g, candidates := sp.requirements(t.Revision, t.Slot)
 		nodes = slices.DeleteFunc(candidates, func(node id.ID) bool {
 			cause, _ := sp.scheduler().Cause(g, node)
-			return cause != schedule.None || sp.nodes[node].hasCause(sickness.Disk, sickness.Runtime)
+			f := sp.nodes[node]
+			return cause != schedule.None || f.hasCause(sickness.Disk, sickness.Runtime) || g.NeedsDataPath && f.place.Unreachable
 		})
 	}
 	sp.knownRefuges[key] = nodes
@@ -130,7 +131,7 @@ func (sp *servicePlanner) refuges(t *store.Task) []id.ID {
 func (r *round) mostNodesAreSick() bool {
 	sick, present := 0, 0
 	for _, f := range r.nodes {
-		if f.hasCause(sickness.Disk, sickness.Runtime, sickness.Shim) { // one service can block its containers on all nodes
+		if f.place.Unreachable && !f.reap.Down || f.hasCause(sickness.Disk, sickness.Runtime, sickness.Shim) { // one service can block its containers on all nodes
 			sick++
 		}
 		if !f.reap.Down && !f.pending {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
@@ -67,6 +68,8 @@ type nodeFacts struct {
 	// sick is the status of a sick node, else nil.
 	sick  *modelv1.NodeStatus
 	cause modelv1.UnresponsiveTask_Cause
+	// strands is true if the node has been unreachable for so long that its tasks leave.
+	strands bool
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -101,6 +104,9 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 		// gets no new tasks, because it is unknown which of the two machines would run
 		// them.
 		f.plan.Availability = modelv1.Availability_AVAILABILITY_PAUSE
+	}
+	if f.strands = n.GetStatus().GetDataPathFault().GetStuck() && f.place.Unreachable && !f.reap.Down; f.strands {
+		f.plan.Sickness = nodefault.Restricting(n, nodefault.LastChoiceWithNetworks).Refusal.One
 	}
 	if f.cause = sickness.OfNode(n.GetStatus()); f.cause != 0 {
 		f.sick, f.plan.Sickness = n.GetStatus(), sickness.Describe(f.cause).Text

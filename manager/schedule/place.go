@@ -32,11 +32,14 @@ func (b *Board) Place(g *Group, n int) Outcome {
 			placed = append(placed, node)
 		}
 	}
-	placed = b.placeAmong(g, placed, false)
+	placed = b.placeAmong(g, placed, firstChoice)
 	if len(placed) < n && len(g.LastChoices) > 0 {
 		last := *g
 		last.counted = g.Starting
-		placed = b.placeAmong(&last, placed, true)
+		placed = b.placeAmong(&last, placed, lastChoice)
+	}
+	if len(placed) < n && g.NeedsDataPath {
+		placed = b.placeAmong(g, placed, unreachableChoice)
 	}
 	out := Outcome{}
 	if len(placed) < n {
@@ -46,12 +49,31 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	return out
 }
 
-// placeAmong fills placed up to its capacity, with the last choices of the group or with the other nodes.
-func (b *Board) placeAmong(g *Group, placed []id.ID, lastChoices bool) []id.ID {
+// A choice ranks the nodes that accept a task. A node gets the task only if all nodes of the earlier choices are full.
+type choice int
+
+const (
+	firstChoice       choice = iota
+	lastChoice               // tasks have failed there
+	unreachableChoice        // the task would run, but other nodes could not reach it
+)
+
+func (l *nodeLoad) choiceFor(g *Group) choice {
+	switch {
+	case l.Unreachable && g.NeedsDataPath:
+		return unreachableChoice
+	case l.failedAt(g) != 0:
+		return lastChoice
+	}
+	return firstChoice
+}
+
+// placeAmong fills placed up to its capacity, with the nodes of one choice.
+func (b *Board) placeAmong(g *Group, placed []id.ID, among choice) []id.ID {
 	root := &branch{}
 	for _, l := range b.nodes {
 		root.count(g, l, 0)
-		if (l.failedAt(g) != 0) == lastChoices && l.accepts(g, filters) {
+		if l.choiceFor(g) == among && l.accepts(g, filters) {
 			root.addNode(g, l, 0)
 		}
 	}

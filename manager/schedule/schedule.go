@@ -50,6 +50,8 @@ type Node struct {
 	Fault, NetworkFault *nodefault.Row
 	// UsernsFault is the reason why the node cannot run containers with user namespaces, or "".
 	UsernsFault string
+	// Unreachable is true if other nodes do not reach this one on the data path.
+	Unreachable bool
 	// Encrypts is true if the node can encrypt the packets of networks.
 	Encrypts bool
 	// OnlyIPv6 is true if other nodes reach this one only over IPv6.
@@ -104,6 +106,7 @@ func NodeOf(n *modelv1.Node) Node {
 		Fault:           fault,
 		NetworkFault:    nodefault.Restricting(n, nodefault.NoTasksWithNetworks),
 		UsernsFault:     d.GetUsernsFault(),
+		Unreachable:     nodefault.Restricting(n, nodefault.LastChoiceWithNetworks) != nil,
 		Encrypts:        len(d.GetWireguardKey()) > 0,
 		OnlyIPv6:        d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
 		Condition:       conditionOf(n),
@@ -151,6 +154,9 @@ type Group struct {
 	FeatureLevel uint32
 	// Networks is true if the tasks connect to networks.
 	Networks bool
+	// NeedsDataPath is true if the tasks exchange packets with other nodes. That depends on their networks and on the service, so
+	// GroupOf leaves it false.
+	NeedsDataPath bool
 	// UserNamespace is true if the containers have their own user namespace.
 	UserNamespace bool
 	// Encrypted is true if nodes must encrypt the packets of networks. It is a setting of the

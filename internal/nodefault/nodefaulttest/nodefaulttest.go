@@ -47,6 +47,13 @@ var examples = map[nodefault.Code]edit{
 	nodefault.UnknownCondition: condition(99),
 
 	nodefault.NetworkUnavailable: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.NetworkFault = "the kernel has no VXLAN" },
+	nodefault.Unreachable: func(v *controlv1.NodeView, now time.Time) {
+		v.Node.Status.DataPathFault = &modelv1.DataPathFault{Unreachable: true, Since: now.UnixNano()}
+	},
+	nodefault.PeerUnreachable: func(v *controlv1.NodeView, now time.Time) {
+		peer := &modelv1.DataPathFault_Peer{Node: id.ID{0: 0xfa, 15: 2}.Bytes(), Hostname: "peer"}
+		v.Node.Status.DataPathFault = &modelv1.DataPathFault{LostPeers: []*modelv1.DataPathFault_Peer{peer}, Since: now.UnixNano()}
+	},
 
 	nodefault.PromotionFailed: func(v *controlv1.NodeView, _ time.Time) {
 		v.Node.Spec.Role, v.Node.Description.PromotionFault = modelv1.Role_ROLE_MANAGER, "address already in use"

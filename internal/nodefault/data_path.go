@@ -1,0 +1,75 @@
+package nodefault
+
+import (
+	"cmp"
+	"strings"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// The faults of the data path, which carries the packets of containers between nodes.
+const (
+	Unreachable     Code = "unreachable"
+	PeerUnreachable Code = "peer_unreachable"
+)
+
+// openDataPath is the usual repair. A row does not know the port of the swarm.
+const openDataPath = "check that the firewalls pass the UDP port of the data path in both directions; it is 51820 by default"
+
+var dataPathRows = []*Row{
+	{
+		Code: Unreachable, Severity: Critical, Name: "unreachable",
+		Meaning: "The node sends heartbeats, but most other nodes cannot reach it on the data path.",
+		Effect:  LastChoiceWithNetworks, Refusal: Refusal{"is unreachable for other nodes", "are unreachable for other nodes"},
+		applies: func(in Input) bool { return in.status().GetDataPathFault().GetUnreachable() },
+		describe: func(in Input) Details {
+			fault, repair := in.status().GetDataPathFault(), openDataPath
+			if fault.GetCause() != "" {
+				repair = `stop that program, or choose another port for all hosts with "ctl swarm update --data-path-port PORT"`
+			}
+			const effect = "its tasks that need other nodes are replaced after a minute if another node can take them; tasks with data, exclusive ones and jobs stay"
+			return Details{Text: unreachableText(fault), Evidence: []string{since(fault.GetSince()), repair, effect}, Command: "ctl network check"}
+		},
+		condition: func(n *modelv1.Node) Condition {
+			fault := n.GetStatus().GetDataPathFault()
+			return Condition{Type: "Unreachable", Name: "unreachable", Message: unreachableText(fault), Since: fault.GetSince()}
+		},
+	},
+	{
+		Code: PeerUnreachable, Severity: Critical, Name: "peer unreachable",
+		Meaning: "The node cannot exchange packets with another node on the data path, and Skep cannot tell which of the two is at fault.",
+		applies: func(in Input) bool { return len(in.status().GetDataPathFault().GetLostPeers()) > 0 },
+		describe: func(in Input) Details {
+			fault := in.status().GetDataPathFault()
+			return Details{
+				Text:     lostPeersText(fault),
+				Evidence: []string{since(fault.GetSince()), openDataPath, "no task is moved for this fault"}, Command: "ctl network check",
+			}
+		},
+		condition: func(n *modelv1.Node) Condition {
+			fault := n.GetStatus().GetDataPathFault()
+			return Condition{Type: "PeerUnreachable", Name: "peer unreachable: " + lostPeers(fault, " "), Message: lostPeersText(fault), Since: fault.GetSince()}
+		},
+	},
+}
+
+func unreachableText(fault *modelv1.DataPathFault) string {
+	const text = "other nodes cannot reach it on the data path"
+	if cause := fault.GetCause(); cause != "" {
+		return text + ": " + cause
+	}
+	return text
+}
+
+func lostPeersText(fault *modelv1.DataPathFault) string {
+	return "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path"
+}
+
+// lostPeers joins the names of the lost peers.
+func lostPeers(fault *modelv1.DataPathFault, separator string) string {
+	var names []string
+	for _, peer := range fault.GetLostPeers() {
+		names = append(names, cmp.Or(peer.GetHostname(), idOf(peer.GetNode()).Short()))
+	}
+	return strings.Join(names, separator)
+}
