@@ -224,8 +224,11 @@ func TestPropertiesOfVerdicts(t *testing.T) {
 		}
 		truthful, two := func(*swarm) {}, some(2)
 		check("a false report", healthy, func(s *swarm) {
+			for _, n := range some(random.IntN(size + 1)) { // their daemons have just started
+				s.members[n-1].Report = nil
+			}
 			silent := some(random.IntN(size + 1))
-			s.members[two[0]-1].Report = &dispatchv1.PeerReport{Answering: some(random.IntN(size)), Silent: slices.Concat(silent, silent, []uint32{0, 99})}
+			s.members[two[0]-1].Report = &dispatchv1.PeerReport{Answering: some(size - 1), Silent: slices.Concat(silent, silent, []uint32{0, 99})}
 		})
 		check("a general outage", outage, truthful)
 		check("a broken pair", between(two[0], two[1]), truthful)
