@@ -50,7 +50,7 @@ var contactRows = []*Row{
 		applies: func(in Input) bool { return !isReady(in) && in.status().GetLostSince() != 0 },
 		describe: func(in Input) Details {
 			silence := in.now().Sub(time.Unix(0, in.status().GetLostSince()))
-			return inDaemonLog("no contact for "+duration(silence), in.status().GetMessage(), lastAddress(in), leaseLeft(in, silence))
+			return inDaemonLog("no contact for "+duration(silence), in.status().GetMessage(), lastAddress(in), LeaseLeft(in.status(), in.Lease, in.now()))
 		},
 	},
 	{
@@ -86,14 +86,14 @@ func lastAddress(in Input) string {
 	return "its last address is " + at
 }
 
-// leaseLeft says when the managers replace the tasks of a silent node, or returns "".
-func leaseLeft(in Input, silence time.Duration) string {
-	lease := in.Lease
+// LeaseLeft returns the line of evidence that says when the managers replace the tasks of a silent node. now is log time.
+// Without a lease it returns "".
+func LeaseLeft(status *modelv1.NodeStatus, lease time.Duration, now time.Time) string {
 	if lease == 0 {
 		return ""
 	}
-	if in.status().GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
+	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
 		lease = max(lease, clusterspec.RestartLease)
 	}
-	return "if it does not return, the managers replace its tasks in " + duration(lease-silence)
+	return "if it does not return, the managers replace its tasks in " + duration(time.Unix(0, status.GetLostSince()).Add(lease).Sub(now))
 }

@@ -33,7 +33,7 @@ var examples = map[nodefault.Code]edit{
 	},
 
 	nodefault.Down:           lost(modelv1.NodeState_NODE_STATE_DOWN, 3*time.Minute),
-	nodefault.NoContact:      lost(modelv1.NodeState_NODE_STATE_UNKNOWN, 8*time.Second),
+	nodefault.NoContact:      lost(modelv1.NodeState_NODE_STATE_UNKNOWN, 2*time.Minute),
 	nodefault.NeverConnected: func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.State = modelv1.NodeState_NODE_STATE_UNKNOWN },
 	nodefault.ShuttingDown:   func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.Farewell = modelv1.Farewell_FAREWELL_HOST_DOWN },
 	nodefault.ManagerUnreachable: func(v *controlv1.NodeView, now time.Time) {

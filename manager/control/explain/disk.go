@@ -9,6 +9,7 @@ import (
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase/hostfault"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -58,7 +59,7 @@ func (e *explainer) fullDisk(node id.ID) (command string, evidence []string) {
 	if t := e.snap.Task(idOf(first.GetTask())); t != nil {
 		return "ctl service ps " + e.snap.Service(t.Service).GetSpec().GetName(), evidence
 	}
-	return "ctl image prune", append(evidence, onMachine)
+	return "ctl image prune", append(evidence, nodefault.OnHostNote)
 }
 
 // diskObject returns the name of an object, with its task and its team.

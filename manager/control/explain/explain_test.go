@@ -233,7 +233,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 			fault: func(w *world) { w.SetAvailability("dev02", drain); w.MarkDown(2, ago(w, 3*time.Minute)) }},
 		{name: "expired certificate", ref: "dev02", cause: "dev02: its certificate expired 2 hours ago", command: "journalctl -u skep",
 			fault: func(w *world) {
-				w.certify(2, &modelv1.Certificate{Generation: 1, NotAfter: ago(w, 2*time.Hour)}, 0)
+				w.certify(2, &modelv1.Certificate{Generation: 1, NotAfter: time.Now().Add(-2 * time.Hour).UnixNano()}, 0) // by the clock, not by log time
 				w.MarkDown(2, ago(w, time.Hour))
 			}},
 		{name: "revoked certificate", ref: "dev02", cause: "dev02: its certificates are revoked", command: "journalctl -u skep",

@@ -132,8 +132,8 @@ web.1: dev01 has been preparing its container for about a minute
 				LostSince: w.Snapshot().Now().Add(-3 * time.Minute).UnixNano()})
 		}, want: `dev02: it is down for 3 minutes
   no heartbeat for 10s
-  run the command on the machine
   its last address is 192.0.2.2
+  run the command on the machine
   next: journalctl -u skep -n 50`},
 	} {
 		t.Run(tt.question, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/calendar"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -141,7 +142,7 @@ func (e *explainer) networks(tasks []*store.Task) {
 // network adds faults that a node has found in its container networks, or that it does not answer.
 func (e *explainer) network(node id.ID, faults []string) {
 	if text := e.silent[node]; text != "" {
-		e.add(rankFailing, e.nodeName(node)+": it does not answer the managers", daemonLog, text, onMachine)
+		e.add(rankFailing, e.nodeName(node)+": it does not answer the managers", nodefault.DaemonLog, text, nodefault.OnHostNote)
 	}
 	if len(faults) > 0 {
 		e.add(rankDegraded, fmt.Sprintf("%s: its container network has a fault: %s", e.nodeName(node), faults[0]), "ctl node inspect --pretty "+e.nodeRef(node), faults[1:]...)

@@ -3,6 +3,7 @@ package explain
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -10,10 +11,6 @@ import (
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-func repair(cause modelv1.UnresponsiveTask_Cause) string {
-	return "on that host: " + sickness.Describe(cause).Repair
-}
 
 // unresponsive returns the reason of t, which may be nil, if its node cannot observe, start or stop it.
 func (e *explainer) unresponsive(t *store.Task) reason {
@@ -35,22 +32,17 @@ func (e *explainer) unresponsive(t *store.Task) reason {
 	case !u.GetStuck():
 		next = "if that lasts for a minute, another node can take over"
 	}
-	return reason{rank: rankFailing, text: sickness.TaskText(e.nodeName(t.Node), u), command: "ctl explain " + e.nodeRef(t.Node), evidence: []string{next, repair(u.GetCause())}}
+	return reason{rank: rankFailing, text: sickness.TaskText(e.nodeName(t.Node), u), command: "ctl explain " + e.nodeRef(t.Node), evidence: []string{next, nodefault.Repair(u.GetCause())}}
 }
 
-// unresponsiveTasks adds the tasks that a node cannot observe, start or stop.
-func (e *explainer) unresponsiveTasks(n *modelv1.Node) {
+// unresponsiveTasks returns a line for each of the first tasks that a node cannot observe, start or stop.
+func (e *explainer) unresponsiveTasks(n *modelv1.Node) (lines []string) {
 	const maxNamed = 5
-	cause, all := sickness.OfNode(n.GetStatus()), n.GetStatus().GetUnresponsiveTasks()
-	if cause == 0 || len(all) == 0 {
-		return
-	}
-	var evidence []string
+	all := n.GetStatus().GetUnresponsiveTasks()
 	for _, u := range all[:min(len(all), maxNamed)] {
 		if t := e.snap.Task(idOf(u.GetTask())); t != nil {
-			evidence = append(evidence, fmt.Sprintf("%s, with the id %s, since %s", display.TaskName(e.snap, t), t.ID, formatTime(u.GetSince())))
+			lines = append(lines, fmt.Sprintf("%s, with the id %s, since %s", display.TaskName(e.snap, t), t.ID, formatTime(u.GetSince())))
 		}
 	}
-	e.add(rankFailing, fmt.Sprintf("%s: it cannot control %d of its tasks, because it %s", display.NodeName(n), len(all), sickness.Describe(cause).Text),
-		daemonLog, append(evidence, repair(cause), onMachine)...)
+	return lines
 }

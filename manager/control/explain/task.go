@@ -9,7 +9,9 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -138,7 +140,7 @@ func (e *explainer) reason(t *store.Task) reason {
 // successorStart returns when the slot of a task on a lost node gets its next task.
 func (e *explainer) successorStart(t *store.Task, n *modelv1.Node) string {
 	if !e.snap.MayRun(t) { // the service is not exclusive, or the container has surely ended
-		return e.leaseLeft(n.GetStatus())
+		return nodefault.LeaseLeft(n.GetStatus(), clusterspec.Lease(e.snap.Cluster().GetSpec()), e.snap.Now())
 	}
 	return fmt.Sprintf("%s is exclusive: its next task starts when the container there has surely ended, %s at the earliest", shortServiceName(e.snap, t), display.SuccessorDue(e.snap, n))
 }

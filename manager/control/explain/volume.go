@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -115,7 +116,7 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 				fmt.Sprintf("%s expects the data in %s, or in the same place of another state directory: mount its disk, or put the files back", refusals[i].Name, path),
 				"the task starts by itself when the data is back",
 				"to give up the data and start with an empty volume: ctl volume unpin " + v.GetName(),
-				onMachine,
+				nodefault.OnHostNote,
 			}
 			r.evidence = slices.Insert(r.evidence, 2, e.restoreHint(v.GetName())...)
 			return
