@@ -29,6 +29,8 @@ type Stats struct {
 	External external.Stats
 	// Audit describes the audit trail and its recorder.
 	Audit AuditStats
+	// NodeFaults has the faults of all nodes.
+	NodeFaults []stats.NodeFault
 	// BackupInterval and BackupAge describe the scheduled backups; both are 0 without a schedule. BackupFailures counts the
 	// attempts that have failed since the last one.
 	BackupInterval, BackupAge time.Duration
@@ -70,6 +72,7 @@ func (m *Manager) Stats() Stats {
 	out.External, out.StateDifferences = m.externalCA.Stats(), m.components.replicas.Differences()
 	snap := m.store.Snapshot()
 	out.BackupInterval, out.BackupAge = clusterspec.BackupInterval(snap.Cluster()), clusterspec.BackupAge(snap.Cluster(), snap.Now())
+	out.NodeFaults = stats.NodeFaults(snap, time.Now(), group{raftAdapter: raftAdapter{m}}.Reachability)
 	out.BackupFailures = snap.Cluster().GetBackups().GetFailures()
 	out.RootRotation, out.Logins, out.IssuerKeyAges = rootca.View(snap).GetRotation(), snap.CountLogins(), map[string]time.Duration{}
 	for i := range snap.Issuers() {

@@ -42,14 +42,26 @@ groups:
           summary: The p99 of raft log writes on {{ $labels.instance }} is above 50 ms.
       - alert: SkepNodeDown
         expr: max(skep_cluster_nodes{state="down"}) > 0
-        for: 1m
+        for: 30s
         annotations:
           summary: "Nodes are down: {{ $value }}."
       - alert: SkepNodeSick
         expr: max by (node, cause) (skep_cluster_node_sick) == 1
-        for: 1m
+        for: 30s
         annotations:
           summary: "A {{ $labels.cause }} of the node {{ $labels.node }} does not answer. Repair it as ctl explain shows, or switch the host off."
+      - alert: SkepNodeFaultCritical
+        # SkepNodeDown and SkepNodeSick cover the excluded codes. A manager without a leader reports old faults.
+        expr: max by (node, code) (skep_cluster_node_fault{severity="critical", code!~"down|tasks_unresponsive|runtime_unavailable|disk_unresponsive"} and on (job, instance) skep_raft_has_leader == 1)
+        for: 30s
+        annotations:
+          summary: "The node {{ $labels.node }} has the fault {{ $labels.code }}, and requests of clients can fail. The command ctl explain shows what to do."
+      - alert: SkepNodeFault
+        # SkepNodeDown covers a manager that is unreachable because it is down.
+        expr: max by (node, code) (skep_cluster_node_fault{severity="warning"} and on (job, instance) skep_raft_has_leader == 1 unless (skep_cluster_node_fault{code="manager_unreachable"} and on (job, instance, node) skep_cluster_node_fault{code="down"}))
+        for: 5m
+        annotations:
+          summary: "The node {{ $labels.node }} has the fault {{ $labels.code }}. The command ctl explain shows what to do."
       - alert: SkepTasksPending
         expr: max(skep_cluster_tasks{state="pending"}) > 0
         for: 5m

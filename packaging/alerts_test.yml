@@ -1,5 +1,6 @@
 # "make alerts" runs these cases with promtool. Each lists all alerts that fire.
 rule_files: [alerts.yml]
+evaluation_interval: 30s
 tests:
   - name: a healthy swarm raises nothing, also if a daemon restarts, a task is replaced or another job is down
     interval: 1m
@@ -134,6 +135,44 @@ tests:
         eval_time: 60m
         exp_samples:
           - {labels: '{alertname="SkepNodeSick",node="dev03",cause="disk"}', value: 1}
+
+  - name: each critical fault raises one alert 30 seconds after its first report, and a manager that is cut off raises none
+    interval: 30s
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x9}
+      - {series: 'skep_raft_has_leader{job="skep",instance="b"}', values: 1x9}
+      - {series: 'skep_raft_has_leader{job="skep",instance="c"}', values: 0x9}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w1",code="network_unavailable",severity="critical"}', values: _ _ 1x7}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="b",node="w1",code="network_unavailable",severity="critical"}', values: _ _ 1x7}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w2",code="disk_unresponsive",severity="critical"}', values: _ _ 1x7}
+      - {series: 'skep_cluster_node_sick{job="skep",instance="a",node="w2",cause="disk"}', values: _ _ 1x7}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w3",code="down",severity="critical"}', values: _ _ 1x7}
+      - {series: 'skep_cluster_nodes{job="skep",instance="a",state="down"}', values: 0 0 1x7}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="c",node="w4",code="cloned",severity="critical"}', values: 1x9}
+    promql_expr_test:
+      - expr: &faults count by (alertname, node, code) (ALERTS{alertstate="firing"})
+        eval_time: 1m30s
+        exp_samples:
+          - {labels: '{alertname="SkepNodeFaultCritical",node="w1",code="network_unavailable"}', value: 1}
+          - {labels: '{alertname="SkepNodeSick",node="w2"}', value: 1}
+          - {labels: '{alertname="SkepNodeDown"}', value: 1}
+
+  - name: warnings that last raise an alert, except for a manager that is down
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w1",code="promotion_failed",severity="warning"}', values: _x50 1x12}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w2",code="disk_pressure",severity="warning"}', values: _x58 1x3}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="w3",code="older_version",severity="info"}', values: 1x62}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="m2",code="manager_unreachable",severity="warning"}', values: 1x62}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="m3",code="manager_unreachable",severity="warning"}', values: 1x62}
+      - {series: 'skep_cluster_node_fault{job="skep",instance="a",node="m3",code="down",severity="critical"}', values: 1x62}
+    promql_expr_test:
+      - expr: *faults
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="SkepNodeFault",node="w1",code="promotion_failed"}', value: 1}
+          - {labels: '{alertname="SkepNodeFault",node="m2",code="manager_unreachable"}', value: 1}
 
   - name: one canary is older than a day, and another one is new
     interval: 1m

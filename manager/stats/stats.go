@@ -8,7 +8,7 @@
 //
 // Invariants: a wrapper forwards calls and errors unchanged and in order, and counting
 // never blocks. No counter is per task, service or node, so their number does not grow
-// with the cluster. Only the missing tasks are counted by service, for those that lack any.
+// with the cluster. Only the missing tasks are counted by service, for those that lack any, and the faults by node.
 package stats
 
 import (

@@ -1,12 +1,10 @@
 package stats
 
 import (
-	"cmp"
 	"time"
 
-	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/meter"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
@@ -159,7 +157,7 @@ func (c *ObjectCounts) nodes(snap *store.Snapshot, now time.Time) map[string]boo
 			lost[string(n.GetId())] = true
 		}
 		if cause := sickness.OfNode(n.GetStatus()); cause != 0 {
-			c.SickNodes[cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), id.ID(n.GetId()).String())] = sickness.Describe(cause).Name
+			c.SickNodes[nodeName(n)] = sickness.Describe(cause).Name
 		}
 		c.certificate(n.GetCurrent(), now)
 	}
@@ -175,13 +173,5 @@ func (c *ObjectCounts) certificate(cert *modelv1.Certificate, now time.Time) {
 	if c.NextExpiry.IsZero() || end.Before(c.NextExpiry) {
 		c.NextExpiry = end
 	}
-	_, due := ca.RenewWindow(time.Unix(0, cert.GetIssuedAt()), end)
-	switch {
-	case now.After(end):
-		c.Certificates["expired"]++
-	case now.After(due):
-		c.Certificates["late"]++
-	default:
-		c.Certificates["good"]++
-	}
+	c.Certificates[string(nodefault.AgeOf(cert, now))]++
 }

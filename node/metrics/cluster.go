@@ -45,6 +45,15 @@ var clusterMetrics = []metric{
 				send(1, name, cause)
 			}
 		}),
+	values(prometheus.GaugeValue, "cluster_node_fault", "1 for each fault of a node; the severity is info, warning or critical.", []string{"node", "code", "severity"},
+		func(f *Sample, send emit) {
+			if f.Manager == nil {
+				return
+			}
+			for _, fault := range f.Manager.NodeFaults {
+				send(1, fault.Node, string(fault.Code), fault.Severity.String())
+			}
+		}),
 	values(prometheus.GaugeValue, "cluster_nodes_availability", "Nodes of the swarm by availability.", []string{"availability"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Availability })),
 	values(prometheus.GaugeValue, "cluster_certificates", "Certificates of nodes by state: good, late (renewal overdue) or expired.", []string{"state"},

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/packaging"
 )
 
@@ -33,12 +34,18 @@ func exported(t *testing.T) map[string][]string {
 
 var (
 	metricName = regexp.MustCompile(`\b(?:(?:skep|process|go)_\w+|up\b)`)
+	// targetFilter matches a metric that only selects daemons, and so does not need the labels of the query.
+	targetFilter = regexp.MustCompile(`and on \(job, instance\) (\w+)`)
 	// labelUse matches the labels in a selector, in a grouping and in a legend.
 	labelUse = regexp.MustCompile(`(\w+)(?:=|!=|=~)"|by \(([^)]*)\)|\{\{(\w+)\}\}`)
 )
 
 // unknownNames returns the metrics and labels of a query that no daemon exports.
 func unknownNames(series map[string][]string, query string) (unknown []string) {
+	for _, m := range targetFilter.FindAllStringSubmatch(query, -1) {
+		unknown = append(unknown, unknownNames(series, m[1])...)
+	}
+	query = targetFilter.ReplaceAllString(query, "")
 	names := metricName.FindAllString(query, -1)
 	if len(names) == 0 {
 		return []string{"any metric"}
@@ -96,6 +103,21 @@ func TestEveryMetricOfTheDashboardAndTheAlertsExists(t *testing.T) {
 	for _, wrong := range []string{"skep_raft_leader", `skep_cluster_nodes{status="down"}`, "sum by (node) (skep_task_processes)", "skep_raft_fsync_duration_seconds"} {
 		if len(unknownNames(series, wrong)) == 0 {
 			t.Errorf("the check accepts %s", wrong)
+		}
+	}
+}
+
+func TestTheAlertsNameOnlyFaultsThatExist(t *testing.T) {
+	t.Parallel()
+	matchers := regexp.MustCompile(`\bcode[=!~]+"([^"]+)"`).FindAllStringSubmatch(packaging.Alerts, -1)
+	if len(matchers) == 0 {
+		t.Fatal("no alert names a code")
+	}
+	for _, m := range matchers {
+		for code := range strings.SplitSeq(m[1], "|") {
+			if !slices.ContainsFunc(nodefault.Rows(), func(r *nodefault.Row) bool { return string(r.Code) == code }) {
+				t.Errorf("an alert names the fault %q, which does not exist", code)
+			}
 		}
 	}
 }

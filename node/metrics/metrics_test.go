@@ -37,6 +37,7 @@ func fullSample() Sample {
 	m.Objects.NextExpiry, m.Objects.MissingTasks = time.Unix(2e9, 0), map[string]int{"web": 1}
 	m.Objects.CanaryAges = map[string]int{"web": 60}
 	m.Objects.SickNodes = map[string]string{"dev03": "disk"}
+	m.NodeFaults = []stats.NodeFault{{Node: "dev03", Code: "cloned"}}
 	m.Objects.ScheduledJobs = map[string]stats.ScheduledJob{"backup": {LastSuccess: time.Unix(1e9, 0), MissedRuns: 2}}
 	m.RootRotation = &controlv1.RotationView{Stragglers: []*modelv1.RootStraggler{{Name: "w1"}}}
 	m.IssuerKeyAges = map[string]time.Duration{"github": time.Hour}
