@@ -35,7 +35,8 @@ func TestExplainWithoutAnObjectSaysHowTheSwarmIs(t *testing.T) {
 			t.Errorf("exit %d, output:\n%s%swant:\n%s", r.Code, r.Out, r.Err, lines)
 		}
 	}
-	check(t, clitest.Run(t, s, "explain", "--format", "json"), 0, `{"Object":"swarm","Findings":[],"Summary":["dev04 is down.","No task has to be replaced."]}`)
+	check(t, clitest.Run(t, s, "explain", "--format", "json"), 0, `{"Object":"swarm","Findings":[{"Cause":"dev04: it is down for about a minute",`+
+		`"Evidence":["run the command on the machine"],"Command":"journalctl -u skep -n 50"}],"Summary":["dev04 is down.","No task has to be replaced."]}`)
 
 	missing := "unix://" + t.TempDir() + "/ctl.sock"
 	check(t, s.RemoteClient(t, asViewer).Run("--host", missing, "explain"), 3, "No manager answers.\n"+missing+": the socket does not exist.\n")

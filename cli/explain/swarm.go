@@ -56,6 +56,15 @@ func printSwarm(s *iostreams.Streams, format string, swarm *state.Swarm, disk []
 		return s.Println("%s\n%s", lines.First, lines.Second)
 	}
 	resp := &controlv1.ExplainResponse{Object: "swarm", Findings: disk}
+	for _, n := range swarm.Nodes {
+		faults := n.FaultsWhilePresent()
+		if n.Missed() {
+			faults = n.Faults
+		}
+		for _, f := range faults {
+			resp.Findings = append(resp.Findings, &controlv1.Finding{Cause: f.Sentence(), Evidence: f.Notes(), Command: f.Command})
+		}
+	}
 	for _, s := range swarm.Troubled() {
 		resp.Findings = append(resp.Findings, s.Findings...)
 	}

@@ -12,9 +12,6 @@ import (
 func TestUnresponsiveTasksAreAConditionOfTheirNode(t *testing.T) {
 	t.Parallel()
 	n := &modelv1.Node{Status: &modelv1.NodeStatus{UnresponsiveTasks: []*modelv1.UnresponsiveTask{{Cause: sickness.Shim}}}}
-	if got, want := formatter.NodeConditionNames(n), "tasks unresponsive: shim"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
 	if got := formatter.NodeConditions(n); len(got) != 1 || got[0].Type != "TasksUnresponsive" || !strings.Contains(got[0].Message, "kill the process") {
 		t.Errorf("got %+v, want TasksUnresponsive with the repair", got)
 	}

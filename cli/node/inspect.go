@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/selinux"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -43,6 +44,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 				found = append(found, inspected{GetNodeResponse: resp})
 				return nil
 			})
+			addFaults(ctx, api, found)
 			if showsNetwork(c) && !api.InTeams() {
 				addNetworks(ctx, api, found)
 			}
@@ -54,10 +56,11 @@ func inspect(s *iostreams.Streams) *cli.Command {
 	}
 }
 
-// inspected is a node and its container network, which is empty if the node was not asked.
+// inspected is a node with its faults and its container network. The network is empty if the node was not asked.
 type inspected struct {
 	*controlv1.GetNodeResponse
 	network network
+	faults  []nodefault.Fault
 }
 
 func print(s *iostreams.Streams, c *cli.Context, found []inspected) error {
@@ -72,7 +75,7 @@ func print(s *iostreams.Streams, c *cli.Context, found []inspected) error {
 	objects := make([]object, 0, len(found))
 	for _, n := range found {
 		o := newObject(n.GetNodeResponse)
-		o.Network = n.network
+		o.Network, o.Status.Faults = n.network, newFaults(n.faults)
 		objects = append(objects, o)
 	}
 	return formatter.Inspect(s.Out, c.String("format"), objects)
@@ -107,6 +110,7 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 		d.Field("State", formatter.NodeState(n))
 		d.Field("Message", n.GetStatus().GetMessage())
 		d.Items("Conditions", formatter.ConditionLines(formatter.NodeConditions(n)))
+		d.Items("Faults", faultLines(otherFaults(resp.faults)))
 		d.Field("Unreachable since", formatter.FormatTime(n.GetStatus().GetLostSince()))
 		d.Field("Also used at", n.GetStatus().GetTwinAddress())
 		d.Field("Clock", formatter.Clock(n.GetStatus().GetClockAhead(), n.GetStatus().GetClockBy()))

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,12 +26,14 @@ var table = formatter.Table{
 		{Field: "Conditions"},
 		{Field: "TLSStatus", Header: "TLS STATUS"}, {Field: "Address", Header: "ADDRESS"}, {Field: "Key", Header: "KEY"},
 		{Field: "FloatingAddresses", Header: "FLOATING ADDRESS"},
+		{Field: "Faults", Header: "FAULTS"}, {Field: "OtherFaults", Header: "FAULTS"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.ID}} {{if .Self}}*{{else}} {{ end }}", Short: "{{truncate .ID 12}}", DropOrder: 2},
 		{Text: "{{.Hostname}}", Short: "{{if .Self}}* {{end}}{{.Hostname}}", MinWidth: 12},
 		{Text: "{{.Status}}{{if .Conditions}} ({{.Conditions}}){{end}}"}, {Text: "{{.Availability}}", DropOrder: 3}, {Text: "{{.ManagerStatus}}"}, {Text: "{{.EngineVersion}}", DropOrder: 1, MinWidth: 14},
 		{Text: "{{.FloatingAddresses}}", OnlyWith: "FloatingAddresses", MinWidth: 16},
+		{Text: "{{.OtherFaults}}", OnlyWith: "OtherFaults", MinWidth: 16}, // last, because scripts count the columns before it
 	},
 	Quiet: "ID",
 }
@@ -40,39 +43,45 @@ func ls(s *iostreams.Streams) *cli.Command {
 		Usage: "list the nodes", Filters: formatter.Nodes, Table: table,
 		Query: func(ctx context.Context, api *conn.Conn, filter *controlv1.Filter) ([]listedNode, error) {
 			nodes, clock, err := conn.ListNodes(ctx, api, filter)
-			rows := make([]listedNode, 0, len(nodes))
-			for _, n := range nodes {
-				rows = append(rows, listedNode{NodeView: n, clock: time.Unix(0, clock)})
+			if err != nil {
+				return nil, err
 			}
-			return rows, err
+			faults, rows := readFaults(ctx, api, nodes, clock), make([]listedNode, 0, len(nodes))
+			for i, n := range nodes {
+				rows = append(rows, listedNode{NodeView: n, clock: time.Unix(0, clock), faults: faults[i]})
+			}
+			return rows, nil
 		},
 		Name: func(n listedNode) string { return hostname(n.NodeView) },
 		ID:   func(n listedNode) []byte { return n.GetNode().GetId() },
-		Row:  func(n listedNode) formatter.Row { return row(n.NodeView, n.clock) },
+		Row:  row,
 	}.Command(s)
 }
 
-// listedNode is a node and the clock of the manager that listed it.
+// listedNode is a node, its faults and the clock of the manager that listed it.
 type listedNode struct {
 	*controlv1.NodeView
-	clock time.Time
+	clock  time.Time
+	faults []nodefault.Fault
 }
 
-func row(n *controlv1.NodeView, clock time.Time) formatter.Row {
+func row(n listedNode) formatter.Row {
 	return formatter.Row{
 		"ID":            formatter.ID(n.GetNode().GetId()),
 		"Self":          n.GetSelf(),
-		"Hostname":      hostname(n),
+		"Hostname":      hostname(n.NodeView),
 		"Status":        formatter.NodeState(n.GetNode()),
 		"Conditions":    conditions(n.GetNode()),
 		"Availability":  formatter.Title(availability(n.GetNode())),
 		"ManagerStatus": managerStatus(n.GetManager()),
 		"EngineVersion": n.GetNode().GetDescription().GetVersion(),
-		"TLSStatus":     tlsStatus(n.GetNode(), clock),
+		"TLSStatus":     tlsStatus(n.GetNode(), n.clock),
 		"Address":       address(n.GetNode()),
 		"Key":           fingerprint(n.GetNode()),
 
 		"FloatingAddresses": strings.Join(floatingspec.HeldBy(n.GetNode()), ", "),
+		"Faults":            joinFaults(n.faults, ",", func(f nodefault.Fault) string { return string(f.Code) }),
+		"OtherFaults":       joinFaults(otherFaults(n.faults), ", ", func(f nodefault.Fault) string { return f.Name }),
 	}
 }
 
@@ -82,7 +91,7 @@ func conditions(n *modelv1.Node) string {
 	if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY {
 		return ""
 	}
-	return formatter.NodeConditionNames(n)
+	return nodefault.ConditionNames(nodefault.Conditions(n))
 }
 
 func hostname(n *controlv1.NodeView) string { return n.GetNode().GetDescription().GetHostname() }

@@ -80,6 +80,8 @@ type nodeStatus struct {
 	TwinAddr string `json:",omitempty"`
 	// Conditions prevent new tasks on the node.
 	Conditions []formatter.Condition `json:",omitempty"`
+	// Faults has all that is wrong with the node, including its conditions.
+	Faults []fault `json:",omitempty"`
 	// Clock describes the node's clock skew. It is empty if the clock is correct.
 	Clock string `json:",omitempty"`
 	// FloatingAddresses are those that the node holds.

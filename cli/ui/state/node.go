@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -43,6 +45,8 @@ type Node struct {
 	Presence Presence
 	// Unreachable is true for a manager or witness that does not answer the managers.
 	Unreachable bool
+	// Faults has all that is wrong with the node, the likeliest cause first. It is empty for the user of teams.
+	Faults []nodefault.Fault
 	// Slots are those whose current task is on the node.
 	Slots []*Slot
 	// Usage is what its tasks use. Host is nil if the node has not reported what all its programs use.
@@ -71,6 +75,14 @@ func (n *Node) Missed() bool {
 	return n.Absent() && (n.GetManager() != nil || !expected)
 }
 
+// FaultsWhilePresent returns the faults of a node that answers, the most severe first. It leaves out those about contact,
+// because Presence shows them after a short patience.
+func (n *Node) FaultsWhilePresent() []nodefault.Fault {
+	faults := Where(n.Faults, func(f nodefault.Fault) bool { return !f.Contact && !n.Absent() })
+	slices.SortStableFunc(faults, func(a, b nodefault.Fault) int { return cmp.Compare(b.Severity, a.Severity) })
+	return faults
+}
+
 // Capacity returns the CPUs and the memory of the host.
 func (n *Node) Capacity() Usage {
 	r := n.GetNode().GetDescription().GetResources()
@@ -96,7 +108,25 @@ func (s *Swarm) addNodes(f *facts) {
 			n.Ref = shell.NodeRef(n.Name, n.Ref)
 		}
 	}
+	if !s.InTeams {
+		s.addFaults(f)
+	}
 	slices.SortStableFunc(s.Nodes, func(a, b *Node) int { return formatter.CompareNatural(a.Name, b.Name) })
+}
+
+func (s *Swarm) addFaults(f *facts) {
+	swarm := nodefault.Swarm{
+		Clock: time.Unix(0, f.clock), LogTimeAhead: time.Duration(f.logTimeAhead), FeatureLevel: f.cluster.GetFeatureLevel(), Lease: s.Lease,
+		NodeName: func(x id.ID) string {
+			if n := s.NodeByID(x.Bytes()); n != nil {
+				return n.Name
+			}
+			return ""
+		},
+	}
+	for _, n := range s.Nodes {
+		n.Faults = nodefault.Of(nodefault.Input{Node: n.GetNode(), Manager: n.GetManager(), Ref: n.Ref, Swarm: swarm})
+	}
 }
 
 func unreachable(m *controlv1.ManagerStatus, f *facts) bool {

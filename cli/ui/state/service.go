@@ -67,6 +67,11 @@ func (s *Service) IsGlobal() bool { return servicemode.HasNodeSlots(s.Spec()) }
 // LastRun returns the last run of a job, or nil.
 func (s *Service) LastRun() *modelv1.JobRun { return servicemode.LastRun(s.GetService()) }
 
+// IsIdle reports whether the service is a job without a run in progress.
+func (s *Service) IsIdle() bool {
+	return s.IsJob() && s.LastRun().GetState() != modelv1.JobRunState_JOB_RUN_STATE_RUNNING
+}
+
 // UpdateState returns the state of the last update.
 func (s *Service) UpdateState() modelv1.UpdateState { return s.GetService().GetUpdate().GetState() }
 
@@ -78,6 +83,24 @@ func (s *Service) Updating() bool {
 // Paused reports whether an update or a rollback waits for an operator.
 func (s *Service) Paused() bool {
 	return rollout.Of(s.GetService()).Paused
+}
+
+// ServesWhilePaused reports whether the update of the service is paused, and nothing else is wrong with the service.
+func (s *Service) ServesWhilePaused() bool {
+	return s.Trouble == UpdatePaused && s.Up() >= s.Needed() && len(s.In(Failing, Waiting)) == 0
+}
+
+// UpdateFailure returns the newest task of the last update that has failed, with its slot. Both are nil if no such task is kept.
+func (s *Service) UpdateFailure() (where *Slot, failed *controlv1.TaskView) {
+	for _, slo := range s.Slots {
+		for _, t := range slo.Tasks {
+			ofUpdate := t.GetTask().GetRevision() == s.GetService().GetTarget() && changedAt(t) >= s.GetService().GetUpdate().GetStartedAt()
+			if ofUpdate && slo.failed(t) && t.GetTask().GetCreatedIndex() >= failed.GetTask().GetCreatedIndex() {
+				where, failed = slo, t
+			}
+		}
+	}
+	return where, failed
 }
 
 // Canaries returns the number of slots that an update changes before its promotion, or 0 if it needs none.

@@ -5,85 +5,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
-	"github.com/skep-project/skep/internal/sickness"
+	"github.com/skep-project/skep/internal/nodefault"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // NodeName returns the name of a node, for Names.
 func NodeName(n *state.Node) string { return n.Name }
-
-// A Fault is something wrong with a node that answers.
-type Fault struct {
-	// Part is what has the fault: "Clock". Short says the fault in a table: "clock 3.4 s ahead".
-	Part, Short string
-	// Sentence names the node. Advice can be empty.
-	Sentence, Advice string
-}
-
-// conditionParts names the part of a node that each condition is about.
-var conditionParts = map[modelv1.NodeConditionType]string{
-	modelv1.NodeConditionType_NODE_CONDITION_TYPE_JOURNAL_UNWRITABLE:  "Journal",
-	modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE: "Runtime",
-	modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE:       "Disk",
-	modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE:   "Disk",
-}
-
-// Faults returns the faults of a node. An absent node has none.
-func Faults(s *state.Swarm, n *state.Node) (faults []Fault) {
-	if n.Absent() {
-		return nil
-	}
-	add := func(part, short, sentence, advice string) {
-		faults = append(faults, Fault{part, short, fmt.Sprintf(sentence, n.Name), advice})
-	}
-	if formatter.NodeState(n.GetNode()) == "Pending" || formatter.AwaitsRenewal(n.GetNode()) {
-		add("Approval", "waits for approval", "%s waits for an operator to accept it.", "ctl node accept "+n.Ref)
-	}
-	for _, c := range sickness.Conditions(n.Status()) {
-		name := formatter.NodeConditionNames(&modelv1.Node{Status: &modelv1.NodeStatus{Conditions: []*modelv1.NodeCondition{c}}})
-		part, known := conditionParts[c.GetType()]
-		if !known {
-			part = "Agent"
-		}
-		advice := c.GetMessage()
-		if cause := sickness.OfCondition(c); cause != 0 {
-			advice += ". On the host, " + sickness.Describe(cause).Repair
-		}
-		add(part, name, "%s gets no new tasks: "+name+".", advice)
-	}
-	if len(n.Status().GetUnresponsiveTasks()) > 0 {
-		d := sickness.Describe(sickness.OfNode(n.Status()))
-		add("Tasks", "tasks unresponsive", "%s "+d.Text+".", "On the host, "+d.Repair)
-	}
-	if text := n.GetNode().GetDescription().GetNetworkFault(); text != "" {
-		add("Network", "network unavailable", "%s gets no tasks with networks.", text)
-	}
-	if len(n.Status().GetTwinBoot()) > 0 {
-		add("Identity", "another machine uses it", "Another machine uses the identity of %s.", "Its address is "+n.Status().GetTwinAddress())
-	}
-	if ahead := time.Duration(n.Status().GetClockAhead()); ahead != 0 {
-		add("Clock", "clock "+offset(ahead), "The clock of %s is "+offset(ahead)+".", "Is an NTP client running?")
-	}
-	if c := n.GetNode().GetCurrent(); c != nil && c.GetNotAfter()-s.Now < (c.GetNotAfter()-c.GetIssuedAt())/10 {
-		end := CertificateEnd(s, n)
-		add("Certificate", "certificate "+end, "The certificate of %s "+end+".", "The node has not renewed it")
-	}
-	return faults
-}
-
-// offset formats the difference of a clock: "3.4 s ahead".
-func offset(ahead time.Duration) string {
-	size, way := Seconds(ahead.Abs()), " ahead"
-	if ahead.Abs() >= time.Minute {
-		size = Age(ahead.Abs())
-	}
-	if ahead < 0 {
-		way = " behind"
-	}
-	return size + way
-}
 
 // CertificateEnd returns when the certificate of a node ends: "expires in 3 days".
 func CertificateEnd(s *state.Swarm, n *state.Node) string {
@@ -102,8 +30,9 @@ func Absence(s *state.Swarm, n *state.Node) string {
 	return text
 }
 
-// Node returns how a node is, for the line below its name.
-func Node(s *state.Swarm, n *state.Node) string {
+// Node returns how a node is, for the line below its name. hasFindings is true if the page shows what Explain has found, which
+// includes what only the node itself can tell.
+func Node(s *state.Swarm, n *state.Node, hasFindings bool) string {
 	switch n.Presence {
 	case state.Down, state.Silent:
 		return "It " + absence(n.Presence, 1) + ". " + aftermath(s, n)
@@ -111,11 +40,11 @@ func Node(s *state.Swarm, n *state.Node) string {
 		return "It has not joined yet."
 	}
 	text := "It works."
-	if s.InTeams { // they do not see its faults
+	if hasFindings || s.InTeams { // teams do not see its faults
 		text = "It answers."
 	}
-	if faults := Faults(s, n); len(faults) > 0 {
-		text = "It answers, but has " + Verb(len(faults), "a fault", "faults") + ": " + strings.Join(Names(faults, func(f Fault) string { return f.Short }), ", ") + "."
+	if faults := n.FaultsWhilePresent(); len(faults) > 0 {
+		text = "It answers, but has " + Verb(len(faults), "a fault", "faults") + ": " + strings.Join(Names(faults, func(f nodefault.Fault) string { return f.Name }), ", ") + "."
 	}
 	switch n.Availability() {
 	case modelv1.Availability_AVAILABILITY_DRAIN:
@@ -151,6 +80,9 @@ func Nodes(s *state.Swarm) Lines {
 	}
 	all, ready := len(s.Nodes), len(state.Where(s.Nodes, func(n *state.Node) bool { return n.Presence == state.Present }))
 	l := Lines{First: Verb(all, "The only node is ready.", "All "+Count(all, "node")+" are ready."), Second: nodeFaults(s)}
+	if f, _ := worstFault(s); f != nil && f.Severity == nodefault.Critical {
+		l.Level = Attention
+	}
 	if ready < all {
 		l.First = fmt.Sprintf("%s of %s %s ready.", Number(ready), Count(all, "node"), Verb(ready, "is", "are"))
 	}

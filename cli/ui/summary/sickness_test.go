@@ -2,13 +2,13 @@ package summary_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/cli/ui/uitest"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -30,11 +30,9 @@ func TestASickNodeAndItsSlotShowTheCause(t *testing.T) {
 		if got, want := summary.Slot(slot), "its program has ended, and its node w01 has a disk that does not answer"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		isRepair := func(f summary.Fault, part string) bool {
-			return f.Part == part && strings.Contains(f.Advice, "look for disk errors")
-		}
-		if got := summary.Faults(s, slot.Node); !slices.EqualFunc(got, []string{"Disk", "Tasks"}, isRepair) {
-			t.Errorf("got %+v, want faults of the disk and of the tasks, with the repair", got)
+		codes := summary.Names(slot.Node.FaultsWhilePresent(), func(f nodefault.Fault) string { return string(f.Code) })
+		if want := []string{"tasks_unresponsive", "disk_unresponsive"}; !slices.Equal(codes, want) {
+			t.Errorf("got the faults %v, want %v", codes, want)
 		}
 	})
 }

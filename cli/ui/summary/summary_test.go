@@ -54,6 +54,30 @@ func slowCrashes(runs time.Duration) func() *uitest.Swarm {
 	})
 }
 
+// pausedAfterFailure pauses an update of shop_api, whose first new task has failed.
+func pausedAfterFailure(oldTaskServes bool) func() *uitest.Swarm {
+	return shop(func(s *uitest.Swarm) {
+		svc, old := s.Service("shop_api").GetService(), s.Task("shop_api", 1).GetTask()
+		svc.Target, svc.Update = 2, &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED, StartedAt: ago(1020)}
+		s.Findings["shop_api"] = []*controlv1.Finding{{Cause: "shop_api: update paused: task 4ppy3fqa93kv failed"}}
+		status := old.GetStatus()
+		s.Replace("shop_api", 1, "w01", taskstate.Failed, ago(1000))
+		if oldTaskServes {
+			old.Desired, old.DesiredAt, old.Status = taskstate.Running, 0, status
+		}
+	})
+}
+
+const noNetwork = "w02: it gets no tasks with networks: no VXLAN."
+
+func withoutNetwork(swarm func() *uitest.Swarm) func() *uitest.Swarm {
+	return func() *uitest.Swarm {
+		s := swarm()
+		s.Node("w02").Node.Description.NetworkFault = "no VXLAN"
+		return s
+	}
+}
+
 const volumeFault = "volume orders cannot be attached to w01: no pool"
 
 func awaitsVolume(state taskstate.State) func() *uitest.Swarm {
@@ -135,7 +159,10 @@ var swarms = []struct {
 	{"a paused update", shop(func(s *uitest.Swarm) {
 		s.Service("shop_api").Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED}
 		s.Findings["shop_api"] = []*controlv1.Finding{{Cause: "shop_api: update paused after a failure"}}
-	}), "shop_api has a paused update.", "shop_api: update paused after a failure."},
+	}), running, "shop_api: update paused after a failure."},
+	{"a paused update whose old task serves", pausedAfterFailure(true), running, "The update of shop_api is paused, because shop_api.1 failed on w01: non-zero exit (78)."},
+	{"a paused update that has left a slot empty", pausedAfterFailure(false), "shop_api has a paused update.",
+		"The update of shop_api is paused, because shop_api.1 failed on w01: non-zero exit (78)."},
 	{"a failed job", shop(func(s *uitest.Swarm) {
 		s.Service("shop_report").Service.Job.Runs[0].State = modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT
 		s.Findings["shop_report"] = []*controlv1.Finding{{Cause: "shop_report: run 212 has missed its deadline"}}
@@ -148,11 +175,15 @@ var swarms = []struct {
 	{"an update", shop(func(s *uitest.Swarm) {
 		s.Service("shop_api").Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING}
 	}), running, "shop_api is being updated."},
-	{"a clock", uitest.Clock, running, "The clock of w06 is 3.4 s ahead."},
+	{"a clock", uitest.Clock, running, "w06: its clock is 3s ahead of the swarm's clock. Next, on that host: timedatectl."},
+	{"a critical fault beside a warning", withoutNetwork(uitest.Clock), noNetwork, "Next: ctl node inspect --pretty w02. 1 more node has a fault."},
+	{"a critical fault does not hide a failing service", withoutNetwork(crashes(9)), noNetwork,
+		"Next: ctl node inspect --pretty w02. shop_web fails on w01. shop_web.1: runs again after: non-zero exit (78)."},
+	{"a lost node does not hide a critical fault", withoutNetwork(uitest.Silent), "m1 does not answer.", lease + " " + noNetwork + " Next: ctl node inspect --pretty w02."},
 	{"a full disk and an old certificate", shop(func(s *uitest.Swarm) {
 		s.Node("w01").Node.Status.Conditions = []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE}}
 		s.Node("w02").Node.Current = &modelv1.Certificate{IssuedAt: ago(91), NotAfter: ago(-9)}
-	}), running, "w01 gets no new tasks: disk pressure. 1 more node has a fault."},
+	}), running, "w01: it gets no new tasks, because it has a full disk. Next, on that host: ctl image prune. 1 more node has a fault."},
 }
 
 func TestTheFirstLineNamesTheWorstThing(t *testing.T) {
@@ -192,7 +223,7 @@ func TestASingleTaskIsNotCounted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, got := range []string{summary.Service(s.Services[0]), summary.Stack(s.Stacks[0]), summary.Node(s, s.Nodes[0])} {
+		for _, got := range []string{summary.Service(s.Services[0]), summary.Stack(s.Stacks[0]), summary.Node(s, s.Nodes[0], false)} {
 			if !strings.HasSuffix(got, "Its task does not run.") {
 				t.Errorf("got %q, want it to end with: Its task does not run.", got)
 			}

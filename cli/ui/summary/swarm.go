@@ -6,6 +6,7 @@
 package summary
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ type Level int
 // The values of Level.
 const (
 	Fine Level = iota
-	// Attention means that a service or a floating address has trouble.
+	// Attention means that a service, a floating address or a node that answers has trouble.
 	Attention
 	// Alert means that a node or the quorum is lost.
 	Alert
@@ -41,10 +42,14 @@ type Lines struct {
 	First, Second string
 	// Node is the lost node that the lines are about, or nil.
 	Node *state.Node
+	// Faulty is the node whose fault the first line names, or nil.
+	Faulty *state.Node
 }
 
 // Swarm returns the first two lines about a swarm.
-func Swarm(s *state.Swarm) Lines { return withRotation(withUnheldAddresses(worst(s), s), s) }
+func Swarm(s *state.Swarm) Lines {
+	return withRotation(withUnheldAddresses(withCriticalFault(worst(s), s), s), s)
+}
 
 // withUnheldAddresses puts the floating addresses that lack a holder first. Without a leader, the reports of nodes are out of date.
 // Teams do not see them.
@@ -62,6 +67,7 @@ func withUnheldAddresses(l Lines, s *state.Swarm) Lines {
 	if l.Level == Fine {
 		l.Level, rest = Attention, nodeFaults(s)
 	}
+	l.Faulty = nil
 	l.First, l.Second = text, sentences("Run "+floatingspec.ExplainCommand(names[0])+".", rest)
 	return l
 }
@@ -79,7 +85,7 @@ func worst(s *state.Swarm) Lines {
 		return Lines{Level: Alert, First: "The swarm has no leader.", Second: noLeader(len(s.Voters()))}
 	case len(missed) > 0:
 		return lostNodes(s, missed, len(troubled))
-	case len(troubled) > 0:
+	case slices.ContainsFunc(troubled, func(svc *state.Service) bool { return !svc.ServesWhilePaused() }):
 		return troubledServices(s, troubled)
 	case len(s.Services) == 0:
 		return Lines{First: "No services yet.", Second: sentences(nodeFaults(s), "Create one: "+FirstCommand(s))}
@@ -235,6 +241,9 @@ func troubledServices(s *state.Swarm, troubled []*state.Service) Lines {
 
 // cause returns the likeliest cause of a service's trouble.
 func cause(s *state.Service) string {
+	if slo, failed := s.UpdateFailure(); s.Trouble == state.UpdatePaused && failed != nil { // the finding has only the id of the task
+		return fmt.Sprintf("The update of %s is paused, because %s failed on %s: %s", s.Name, slo.Name(), cmp.Or(failed.GetNodeName(), "a former node"), period(cmp.Or(TaskEnd(failed), "no reason is known")))
+	}
 	if len(s.Findings) > 0 {
 		return period(s.Findings[0].GetCause())
 	}
@@ -254,10 +263,22 @@ func running(s *state.Swarm) Lines {
 	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
 		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
 	}
-	if l.Second = sentences(restarted(s), withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
+	if l.Second = sentences(pausedUpdates(s), restarted(s), withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
 		l.Second = sentences("Nothing is being changed.", lastFailure(s))
 	}
 	return l
+}
+
+// pausedUpdates names the services whose tasks all run while their update is paused, or returns "".
+func pausedUpdates(s *state.Swarm) string {
+	switch paused := state.Where(s.Services, (*state.Service).ServesWhilePaused); len(paused) {
+	case 0:
+		return ""
+	case 1:
+		return cause(paused[0])
+	default:
+		return List(Names(paused, ServiceName)) + " have paused updates."
+	}
 }
 
 // isStarting reports whether a service that should run has no task that does.
@@ -296,19 +317,6 @@ func withoutNodes(s *state.Swarm) string {
 		return ""
 	}
 	return List(names) + Verb(len(names), " is", " are") + " global, but on no node."
-}
-
-// nodeFaults returns the first fault of a node, and counts the other nodes with faults.
-func nodeFaults(s *state.Swarm) string {
-	faulty := state.Where(s.Nodes, func(n *state.Node) bool { return len(Faults(s, n)) > 0 })
-	if len(faulty) == 0 {
-		return ""
-	}
-	text := Faults(s, faulty[0])[0].Sentence
-	if more := len(faulty) - 1; more > 0 {
-		text += " " + Number(more) + Verb(more, " more node has a fault.", " more nodes have faults.")
-	}
-	return text
 }
 
 // changes returns what is being changed, or "".

@@ -77,7 +77,7 @@ func (m *Manager) ListNodes(ctx context.Context, _ *controlv1.ListNodesRequest, 
 // GetCluster implements the Control service.
 func (m *Manager) GetCluster(ctx context.Context, _ *controlv1.GetClusterRequest, _ ...grpc.CallOption) (*controlv1.GetClusterResponse, error) {
 	return call(ctx, m, "GetCluster", func(s *Swarm) *controlv1.GetClusterResponse {
-		c := &modelv1.Cluster{Spec: &modelv1.ClusterSpec{Name: "prod"}, FloatingAddresses: s.FloatingAddresses}
+		c := &modelv1.Cluster{Spec: &modelv1.ClusterSpec{Name: "prod"}, FloatingAddresses: s.FloatingAddresses, FeatureLevel: s.FeatureLevel}
 		if s.RootRotation != nil {
 			c.Root = &modelv1.RootCA{Rotation: &modelv1.RootRotation{}}
 		}

@@ -47,11 +47,11 @@ func newNodeRow(s *state.Swarm, n *state.Node) nodeRow {
 	if c := n.GetNode().GetCurrent(); c != nil {
 		row.Certificate = strings.TrimPrefix(summary.CertificateEnd(s, n), "expires in ")
 	}
-	switch faults := summary.Faults(s, n); {
+	switch faults := n.FaultsWhilePresent(); {
 	case n.Missed():
 		row.Hex, row.Condition = hexDown, summary.Absence(s, n)
 	case len(faults) > 0:
-		row.Hex, row.Condition = hexWarn, faults[0].Short
+		row.Hex, row.Condition = hexWarn, faults[0].Name
 	case n.Presence != state.Present:
 		row.Hex, row.Condition = hexOff, summary.Absence(s, n)
 	case n.Drained():
@@ -125,7 +125,7 @@ func Nodes(r Request) *Page {
 type nodePage struct {
 	nodeRow
 	Why          *why
-	Faults       []summary.Fault
+	Faults       []faultRow
 	HasCondition bool
 	Slots        []slotRow
 	MoreSlots    string
@@ -135,6 +135,19 @@ type nodePage struct {
 	Certificate  *certificate
 	Links        []nodeLinkRow
 	Command      string
+}
+
+// A faultRow is a fault on the page of its node.
+type faultRow struct{ Name, Text, Next string }
+
+func faultRows(r Request, n *state.Node) (rows []faultRow) {
+	for _, f := range n.FaultsWhilePresent() {
+		if !f.OnHost {
+			f.Command = r.command(f.Command)
+		}
+		rows = append(rows, faultRow{Name: f.Name, Text: f.Text, Next: summary.NextStep(f)})
+	}
+	return rows
 }
 
 // A gauge shows how much of a resource is used.
@@ -180,13 +193,13 @@ func Node(r Request) *Page {
 	}
 	entries := state.Where(summary.History(s.Events), func(e summary.Entry) bool { return e.Node == n.Name })
 	body := nodePage{
-		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: summary.Faults(s, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
+		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: faultRows(r, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
 		Gauges: gauges(n), Machine: slices.Concat(machine(s, n), nodePlugins(n), attachments(r.Details.ClusterVolumes)),
 		Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
 	}
-	body.HasCondition = !n.Absent() && !s.InTeams
+	body.HasCondition = len(body.Faults) > 0 || n.Presence == state.Present && !s.InTeams && body.Why == nil
 	body.Slots, body.MoreSlots = slotRows(s, worstSlots(n.Slots))
-	h := head{Path: []link{{Text: "Nodes", Path: "/nodes"}}, Hex: body.Hex, First: n.Name, Second: summary.Node(s, n), Actions: r.actions(action.Target{Node: n})}
+	h := head{Path: []link{{Text: "Nodes", Path: "/nodes"}}, Hex: body.Hex, First: n.Name, Second: summary.Node(s, n, body.Why != nil), Actions: r.actions(action.Target{Node: n})}
 	p := r.page("node", "/nodes", n.Name, h, body)
 	p.Frame.Notice = summary.Swarm(s).Node != n
 	return p

@@ -53,6 +53,8 @@ func Overview(r Request) *Page {
 	h := headOf(lines)
 	if n := lines.Node; n != nil {
 		h.Actions, body.Recovery = []link{{Text: "Explain", Path: nodePath(n)}}, newRecoveryChart(s, n)
+	} else if n := lines.Faulty; n != nil {
+		h.Actions = []link{{Text: "Explain", Path: nodePath(n)}}
 	} else if troubled := s.Troubled(); lines.Level == summary.Attention && len(troubled) > 0 {
 		h.Actions = []link{{Text: "Explain", Path: servicePath(troubled[0].Name)}}
 	}
@@ -138,7 +140,9 @@ func tasksFact(s *state.Swarm) fact {
 	var others cells
 	up, wanted := 0, 0
 	for _, svc := range s.Services {
-		up, wanted = up+svc.Up(), wanted+svc.Wanted()
+		if !svc.IsIdle() {
+			up, wanted = up+svc.Up(), wanted+svc.Wanted()
+		}
 		others = append(others, state.Where(cellsOf(svc), func(p state.Phase) bool { return p < state.Outdated })...)
 	}
 	f := fact{Name: "Tasks", Value: summary.Number(up) + " of " + summary.Number(wanted) + " running", Note: cmp.Or(others.label(), "None fails or waits")}
