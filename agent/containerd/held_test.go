@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -155,5 +157,48 @@ func TestAHeldTaskWithAVolumeCanHaveAnyUserThatStarts(t *testing.T) {
 			t.Errorf("user %q: %v", user, err)
 		}
 		th.must(c.Remove(th.ctx))
+	}
+}
+
+// TestAHeldTaskIsRejectedExactlyIfItsUserCannotRunAConfig compares the preparation with a start that has none.
+func TestAHeldTaskIsRejectedExactlyIfItsUserCannotRunAConfig(t *testing.T) {
+	th := newTestHost(t)
+	script := id.New()
+	for name, tt := range map[string]struct {
+		user           string
+		mode, uid, gid uint32
+		drop           []string
+		runs           bool
+	}{
+		"the default mode":          {mode: 0o444},
+		"a mode for all":            {user: "1000:1000", mode: 0o555, runs: true},
+		"the owner":                 {user: "1000:1000", mode: 0o500, uid: 1000, runs: true},
+		"the group":                 {user: "1000:1001", mode: 0o550, gid: 1001, runs: true},
+		"another user":              {user: "1000:1000", mode: 0o550},
+		"a user who may only read":  {user: "1000:1000", mode: 0o544, runs: true},
+		"root":                      {mode: 0o500, uid: 1000, gid: 1000, runs: true},
+		"root without capabilities": {mode: 0o544, uid: 1000, gid: 1000, drop: []string{"ALL"}},
+	} {
+		tmpl := shell("")
+		tmpl.Container.Command, tmpl.Container.Args, tmpl.Container.User, tmpl.Container.CapDrop = []string{"/run.sh"}, nil, tt.user, tt.drop
+		tmpl.Configs = []*modelv1.FileReference{{File: script.Bytes(), Name: "run", Target: "/run.sh", Mode: &tt.mode, Uid: tt.uid, Gid: tt.gid}}
+		controller := func() exec.Controller {
+			spec := th.spec(tmpl)
+			spec.ReadFile = fileReader(map[id.ID]string{script: "#!/bin/sh\ntrue\n"})
+			return th.runtime.Task(spec)
+		}
+		held, direct := controller(), controller()
+		err := held.PrepareHeld(th.ctx)
+		if rejected := errors.Is(err, taskstate.ErrRejected) && strings.Contains(err.Error(), "may not execute secret or config run"); rejected == tt.runs || tt.runs && err != nil {
+			t.Errorf("%s: the preparation returns %v, want a rejection: %t", name, err, !tt.runs)
+		}
+		var exit exec.Exit
+		if err = errors.Join(direct.Prepare(th.ctx), direct.Start(th.ctx)); err == nil {
+			exit, err = direct.Wait(th.ctx)
+		}
+		if (err == nil && exit.Code == 0) != tt.runs {
+			t.Errorf("%s: the start ends with %+v, %v; want a success: %t", name, exit, err, tt.runs)
+		}
+		th.must(errors.Join(held.Remove(th.ctx), direct.Remove(th.ctx)))
 	}
 }

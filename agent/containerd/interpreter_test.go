@@ -47,12 +47,12 @@ func TestAProgramIsRejectedIfTheImageLacksItsInterpreter(t *testing.T) {
 	} {
 		image := fstest.MapFS{"usr/bin/app": {Mode: 0o755, Data: []byte(content)}, "bin/sh": {Mode: 0o755}, "lib/ld.so": {Mode: 0o755}}
 		tmpl := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Args: []string{"app"}, Mounts: []*modelv1.Mount{{Target: "/data"}}}}
-		err := findProgram(image, tmpl, imagespec.ImageConfig{})
+		err := findProgram(image, tmpl, imagespec.ImageConfig{}, nil)
 		if (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("interpreter %q", want)) {
 			t.Errorf("%q: got %v, want the missing interpreter %q", content, err, want)
 		}
 		image["bin/app"] = &fstest.MapFile{Mode: 0o755} // the init process goes on to this one
-		if err := findProgram(image, tmpl, imagespec.ImageConfig{}); err != nil {
+		if err := findProgram(image, tmpl, imagespec.ImageConfig{}, nil); err != nil {
 			t.Errorf("%q, with another program later in PATH: %v", content, err)
 		}
 	}

@@ -30,7 +30,11 @@ func (c *controller) preflight(ctx context.Context, tmpl *modelv1.TaskTemplate, 
 	}
 	return c.readImage(ctx, img, func(root string) error {
 		image := os.DirFS(root)
-		return cmp.Or(checkPaths(image, tmpl, about.Config), findProgram(image, tmpl, about.Config), c.checkUser(ctx, root, tmpl, about.Config))
+		user, err := c.imageUser(ctx, root, tmpl, about.Config)
+		checkFile := func(r *modelv1.FileReference) error {
+			return c.executorOf(tmpl, user).check(r, func() bool { return c.isScript(ctx, r) })
+		}
+		return cmp.Or(checkPaths(image, tmpl, about.Config), err, findProgram(image, tmpl, about.Config, checkFile))
 	})
 }
 

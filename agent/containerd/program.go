@@ -52,8 +52,8 @@ func (c *controller) readImage(ctx context.Context, img client.Image, read func(
 const maxResolvedPaths = 256
 
 // findProgram looks for the program of a task in the files of its image. In doubt it returns nil: a mount can bring the
-// program, and a capability can let any user execute it.
-func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) error {
+// program, and a capability can let any user execute it. If the program is a secret or config, checkFile judges it.
+func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig, checkFile func(*modelv1.FileReference) error) error {
 	c := tmpl.GetContainer()
 	argv, err := arguments(config, c)
 	if err != nil || len(c.GetDevices()) > 0 { // a CDI device can add mounts and variables
@@ -64,9 +64,18 @@ func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.Image
 		return nil
 	}
 	files, fault := newContainerFiles(image, targets), "no such file in the image"
+	mounted := newMountedFiles(image, tmpl, config)
 	for _, file := range paths {
 		if !path.IsAbs(file) {
 			file = workdir(config, c) + "/" + file
+		}
+		if r := mounted.at(file); r != nil {
+			err := checkFile(r)
+			if err == nil {
+				return nil
+			}
+			fault = err.Error()
+			continue
 		}
 		switch info, err := files.stat(file); {
 		case isMissing(err):
@@ -109,12 +118,18 @@ func searchPath(env []string) string {
 
 // mountTargets returns the paths at which a container can have other files than its image.
 func mountTargets(tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) []string {
-	targets := slices.AppendSeq([]string{"/dev", "/proc", "/run", "/sys", containerinit.Path}, maps.Keys(config.Volumes))
-	for _, m := range tmpl.GetContainer().GetMounts() {
-		targets = append(targets, m.GetTarget())
-	}
+	targets := append(volumeTargets(tmpl, config), "/dev", "/proc", "/run", "/sys", containerinit.Path)
 	for _, r := range filespec.References(tmpl) {
 		targets = append(targets, r.GetTarget())
+	}
+	return targets
+}
+
+// volumeTargets returns the paths of the mounts that the service and its image ask for.
+func volumeTargets(tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) []string {
+	targets := slices.Collect(maps.Keys(config.Volumes))
+	for _, m := range tmpl.GetContainer().GetMounts() {
+		targets = append(targets, m.GetTarget())
 	}
 	return targets
 }

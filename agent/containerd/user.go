@@ -47,18 +47,15 @@ func (r *Runtime) withUser(user string, groups []string) oci.SpecOpts {
 	}
 }
 
-// checkUser returns the error that withUser will return for the image that is mounted at dir.
-func (r *Runtime) checkUser(ctx context.Context, dir string, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) error {
+// imageUser returns the user that withUser will set for the image that is mounted at dir, or its error.
+func (r *Runtime) imageUser(ctx context.Context, dir string, tmpl *modelv1.TaskTemplate, config imagespec.ImageConfig) (specs.User, error) {
 	defaults, err := defaultsNumbered(tmpl.GetDefaults())
 	if err != nil {
-		return err
+		return specs.User{}, err
 	}
-	user, groups := defaults.user(config, tmpl.GetContainer()), tmpl.GetContainer().GetGroups()
-	if onlyIDs.MatchString(user) && len(groups) == 0 {
-		return nil
-	}
-	unused := &specs.Spec{Process: &specs.Process{}, Linux: &specs.Linux{}}
-	return r.setImageUser(ctx, dir, unused, user, groups)
+	s := &specs.Spec{Process: &specs.Process{}, Linux: &specs.Linux{}}
+	err = r.setImageUser(ctx, dir, s, defaults.user(config, tmpl.GetContainer()), tmpl.GetContainer().GetGroups())
+	return s.Process.User, err
 }
 
 // setImageUser is setUser for the image that is mounted at dir.

@@ -53,7 +53,7 @@ type Spec struct {
 	// MinStopGrace returns the grace period that the newest assignment of the task asks for, or 0. It may be nil.
 	MinStopGrace func() time.Duration
 	// ReadFile returns the data of a secret or config in the template, by id. It waits until a
-	// manager has sent the data. Only the start of a container may call it, and the data must
+	// manager has sent the data. Only the preparation and the start of a container may call it, and the data must
 	// not reach a disk. It is nil if the template is unknown.
 	ReadFile func(ctx context.Context, file id.ID) (sealed.Secret, error)
 	// Assigned returns the spec of any task that is assigned to this node. It may be nil.
