@@ -177,7 +177,7 @@ func (v *View) Report() Report {
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		r.Monitored = true
 		if !v.goal.Rollback && r.Converged {
-			r.Fault = fmt.Errorf("service update rolled back: %s", phrase.UpdateRolledBack.Trim(message))
+			r.Fault = fmt.Errorf("service update rolled back: %s%s", phrase.UpdateRolledBack.Trim(message), v.rollbackCause())
 		}
 	}
 	if r.Fault = cmp.Or(r.Fault, v.overtaken(r)); r.Fault != nil && r.Done < r.Total {
@@ -199,6 +199,25 @@ func (v *View) explainFailure(message string) string {
 		}
 	}
 	return message
+}
+
+// rollbackCause returns the first error of the update that was rolled back, to follow the message of the completed rollback.
+// That message names no task. The result is empty if no such error is known.
+func (v *View) rollbackCause() string {
+	var first *controlv1.TaskView
+	for _, t := range v.tasks {
+		task := t.GetTask()
+		ofUpdate := task.GetCreatedIndex() > v.goal.Version && task.GetRevision() != v.service.GetService().GetTarget()
+		failed := isFailure(task.GetStatus().GetState()) && task.GetStatus().GetError() != ""
+		if ofUpdate && failed && (first == nil || task.GetCreatedIndex() < first.GetTask().GetCreatedIndex()) {
+			first = t
+		}
+	}
+	if first == nil {
+		return ""
+	}
+	reason := strings.Join(strings.Fields(first.GetTask().GetStatus().GetError()), " ")
+	return fmt.Sprintf("; task %s.%s had failed: %s", v.service.GetService().GetSpec().GetName(), slotKey(first), reason)
 }
 
 // failedSince reports whether a task that was created after the expected change has
