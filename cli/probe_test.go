@@ -55,3 +55,32 @@ func TestAProbeInAStackNeedsLevelFive(t *testing.T) {
 	check(t, st.run("deploy", "--detach", "shop"), 1, "", "health-http or health-tcp needs feature level 5")
 	st.wantNoChange()
 }
+
+func TestThePermissionForLoopbackNeedsLevelSixAndStaysWithTheProbe(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	raiseToLevelFour(s)
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	const create = "create -d --no-resolve-image --name app --health-tcp 80 --health-allow-loopback alpine"
+	check(t, service(create), 1, "", "--health-allow-loopback needs feature level 6")
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
+	for _, tt := range []struct {
+		line string
+		want bool
+	}{
+		{create, true},
+		{"update -d --health-http 81/up app", true},
+		{"update -d --health-allow-loopback=false app", false},
+		{"update -d --health-allow-loopback app", true},
+		{"update -d --health-cmd true app", false},
+	} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		if got := service("inspect app").Out; strings.Contains(strings.Split(got, "PreviousSpec")[0], `"AllowLoopback": true`) != tt.want {
+			t.Errorf("%s: got %s, want the permission: %t", tt.line, got, tt.want)
+		}
+	}
+	check(t, service("update --health-allow-loopback app"), 2, "", "needs --health-http or --health-tcp")
+}

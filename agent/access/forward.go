@@ -38,11 +38,20 @@ func (s *Server) Forward(ctx context.Context, request []byte, stream Stream) err
 	}
 	limited, stop := context.WithTimeout(ctx, dialTimeout)
 	defer stop()
-	socket, err := onceStarted(limited, s, task, func() (net.Conn, error) { return container.Dial(limited, uint16(start.GetPort())) })
+	socket, err := onceStarted(limited, s, task, func() (net.Conn, error) { return dialPort(limited, container, uint16(start.GetPort())) })
 	if err == nil {
 		err = relay(ctx, container, socket, stream)
 	}
 	return forwardError(err)
+}
+
+// dialPort connects to a port on the loopback address of a container, or else on its own address.
+func dialPort(ctx context.Context, container exec.Controller, port uint16) (net.Conn, error) {
+	conn, err := container.Dial(ctx, port)
+	if errors.Is(err, exec.ErrNoConnection) && ctx.Err() == nil {
+		return container.DialAddress(ctx, port)
+	}
+	return conn, err
 }
 
 // forwardError gives an error a kind for which the client does not try other managers.
@@ -53,7 +62,7 @@ func forwardError(err error) error {
 	case errors.Is(err, exec.ErrGone):
 		return errNotRunning
 	case errors.Is(err, exec.ErrNoConnection):
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err), "use the port on which the program listens in its container, at all addresses or at loopback")
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err), "use the port on which the program listens in its container")
 	}
 	return rpc.Errorf(errdefs.ErrFailedPrecondition, "connection to the task: %v", err)
 }

@@ -139,11 +139,15 @@ func (c *controller) SaveHealth(ctx context.Context, s exec.HealthState) error {
 func healthLabels(s exec.HealthState) map[string]string {
 	return map[string]string{
 		labelHealthy: strconv.FormatBool(s.Healthy), labelHealthFailures: strconv.Itoa(s.Failures), labelUnhealthy: s.Unhealthy,
+		labelProbeAnswer: s.Answer.String(),
 	}
 }
 
 // healthOf returns the state of a health check from a container's labels.
 func healthOf(labels map[string]string) exec.HealthState {
 	failures, _ := strconv.Atoi(labels[labelHealthFailures]) // 0 without a label
-	return exec.HealthState{Healthy: labels[labelHealthy] == "true", Failures: max(0, failures), Unhealthy: labels[labelUnhealthy]}
+	return exec.HealthState{
+		Healthy: labels[labelHealthy] == "true", Failures: max(0, failures), Unhealthy: labels[labelUnhealthy],
+		Answer: modelv1.ProbeAnswer(modelv1.ProbeAnswer_value[labels[labelProbeAnswer]]),
+	}
 }

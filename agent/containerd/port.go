@@ -1,29 +1,53 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network/netns"
 )
 
-// Dial connects to a port of the container. The socket belongs to the container's network namespace, so it reaches
-// only what the container can.
-func (c *controller) Dial(ctx context.Context, port uint16) (conn net.Conn, err error) {
+// maxDialedAddresses limits the addresses of a network namespace that DialAddress tries. It ignores the others.
+const maxDialedAddresses = 64
+
+// Dial connects to a port on the loopback address of the container.
+func (c *controller) Dial(ctx context.Context, port uint16) (net.Conn, error) {
+	return c.dialInside(ctx, func() (net.Conn, error) {
+		return dialFirst(ctx, []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, port)
+	})
+}
+
+// DialAddress connects to a port on an address of the container.
+func (c *controller) DialAddress(ctx context.Context, port uint16) (net.Conn, error) {
+	return c.dialInside(ctx, func() (net.Conn, error) {
+		addresses, err := ownAddresses()
+		if err != nil {
+			return nil, fmt.Errorf("list the addresses of container %s: %w", c.ContainerID(), err)
+		}
+		return dialFirst(ctx, addresses, port)
+	})
+}
+
+// dialInside calls dial on a thread in the container's network namespace. The socket belongs to that namespace, so it
+// reaches only what the container can.
+func (c *controller) dialInside(ctx context.Context, dial func() (net.Conn, error)) (conn net.Conn, err error) {
 	ns, err := c.openNetwork(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer ns.Close()
 	err = netns.Do(fmt.Sprintf("/proc/self/fd/%d", ns.Fd()), func() (err error) {
-		conn, err = dialLoopback(ctx, port)
+		conn, err = dial()
 		return err
 	})
 	return conn, err
@@ -68,31 +92,65 @@ func (c *controller) networkOf(thread uint32) (*os.File, error) {
 	return ns, nil
 }
 
-// dialLoopback connects in the namespace of its thread. It uses no name, which Go would dial on other threads.
-func dialLoopback(ctx context.Context, port uint16) (net.Conn, error) {
-	conn, err4 := dialListener(ctx, fmt.Sprintf("127.0.0.1:%d", port))
-	if err4 == nil || lacksResources(err4) {
-		return conn, err4
-	}
-	conn, err6 := dialListener(ctx, fmt.Sprintf("[::1]:%d", port))
-	if err6 == nil || lacksResources(err6) {
-		return conn, err6
-	}
-	if errno, ok := errors.AsType[syscall.Errno](err4); ok {
-		err4 = errno
-	}
-	return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, err4)
-}
-
-// dialListener connects to a loopback address. Without a listener, a socket can get the port itself and connect to itself.
-// Such a socket closes with a reset, or it would keep the port from the program for a minute.
-func dialListener(ctx context.Context, address string) (net.Conn, error) {
-	dialer := net.Dialer{KeepAlive: -1, Control: resetAtClose}
-	conn, err := dialer.DialContext(ctx, "tcp", address)
+// ownAddresses returns the addresses in the namespace of its thread, except loopback and link-local ones.
+func ownAddresses() (addresses []netip.Addr, err error) {
+	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, err
 	}
-	if conn.LocalAddr().String() == address {
+	for _, one := range all {
+		if p, err := netip.ParsePrefix(one.String()); err == nil && p.Addr().IsGlobalUnicast() {
+			addresses = append(addresses, p.Addr())
+		}
+	}
+	return addresses[:min(len(addresses), maxDialedAddresses)], nil
+}
+
+// dialFirst connects to the first of the addresses that accepts, in the namespace of its thread. It uses no name, which Go
+// would dial on other threads. The error is that of the first address.
+func dialFirst(ctx context.Context, addresses []netip.Addr, port uint16) (net.Conn, error) {
+	var first error
+	for i, address := range addresses {
+		limited, stop := shareOfTime(ctx, len(addresses)-i)
+		conn, err := dialListener(limited, netip.AddrPortFrom(address, port))
+		stop()
+		if err == nil || lacksResources(err) {
+			return conn, err
+		}
+		first = cmp.Or(first, err)
+	}
+	if errno, ok := errors.AsType[syscall.Errno](first); ok {
+		first = errno
+	}
+	return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, cmp.Or(first, error(syscall.EADDRNOTAVAIL)))
+}
+
+// shareOfTime divides the time until the deadline of ctx among attempts, so that an address that drops packets leaves
+// time for the others.
+func shareOfTime(ctx context.Context, attempts int) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(attempts))
+}
+
+// dialListener connects to a local address. Without a listener, a socket can get the port itself and connect to itself.
+// Such a socket closes with a reset, or it would keep the port from the program for a minute.
+func dialListener(ctx context.Context, address netip.AddrPort) (net.Conn, error) {
+	dialer := net.Dialer{KeepAlive: -1, Control: func(_, _ string, socket syscall.RawConn) error {
+		return socket.Control(func(fd uintptr) {
+			resetAtClose(int(fd))
+			if !address.Addr().IsLoopback() {
+				stayLocal(int(fd), address.Addr())
+			}
+		})
+	}}
+	conn, err := dialer.DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return nil, err
+	}
+	if conn.LocalAddr().String() == address.String() {
 		return nil, errors.Join(syscall.ECONNREFUSED, conn.Close())
 	}
 	if socket, ok := conn.(*net.TCPConn); ok {
@@ -101,10 +159,18 @@ func dialListener(ctx context.Context, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-func resetAtClose(_, _ string, socket syscall.RawConn) error {
-	return socket.Control(func(fd uintptr) {
-		_ = syscall.SetsockoptLinger(int(fd), syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1}) // the socket is open
-	})
+func resetAtClose(socket int) {
+	_ = syscall.SetsockoptLinger(socket, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1}) // the socket is open
+}
+
+// stayLocal keeps routers from forwarding the packets of a socket. On the addresses of a host, the port can be a published
+// one, whose connections go to the tasks of another service. Those tasks must not answer for the container.
+func stayLocal(socket int, to netip.Addr) {
+	level, option := syscall.IPPROTO_IP, syscall.IP_TTL
+	if to.Is6() {
+		level, option = syscall.IPPROTO_IPV6, syscall.IPV6_UNICAST_HOPS
+	}
+	_ = syscall.SetsockoptInt(socket, level, option, 1) // the socket is open, and has this family
 }
 
 // lacksResources reports whether the agent has no file descriptor or memory for a socket.

@@ -49,3 +49,29 @@ func TestDialReachesOnlyTheLoopbackOfARunningContainer(t *testing.T) {
 	dial("after the end", own, 80, exec.ErrGone)
 	dial("after the end, in the host's network", shared, ofHost, exec.ErrGone)
 }
+
+func TestDialAddressReachesEachAddressOfAContainerButNotItsLoopback(t *testing.T) {
+	th := newTestHost(t)
+	spec, c := th.start(networked(shell("exec sleep 1d")))
+	inside := filepath.Join(th.network.dir, spec.Task.String())
+	ns, err := netns.Open(inside)
+	th.must(err)
+	defer ns.Close()
+	th.must(errors.Join(
+		ns.Activate("lo", netip.MustParsePrefix("10.1.0.2/32")), ns.Activate("lo", netip.MustParsePrefix("10.2.0.2/32")),
+		ns.ActivateIPv6("lo", netip.MustParsePrefix("fd00::2/128"))))
+	for address, want := range map[string]error{
+		"0.0.0.0:80": nil, "10.1.0.2:81": nil, "10.2.0.2:82": nil, "[fd00::2]:83": nil,
+		"127.0.0.1:84": exec.ErrNoConnection, "[::1]:85": exec.ErrNoConnection,
+	} {
+		var l net.Listener
+		th.must(netns.Do(inside, func() (err error) { l, err = net.Listen("tcp", address); return err }))
+		conn, err := c.DialAddress(t.Context(), netip.MustParseAddrPort(address).Port())
+		if !errors.Is(err, want) {
+			t.Errorf("a server at %s: got %v, want %v", address, err, want)
+		}
+		if l.Close(); err == nil {
+			conn.Close()
+		}
+	}
+}

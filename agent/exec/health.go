@@ -36,6 +36,8 @@ type HealthState struct {
 	Failures int
 	// Unhealthy is the reason why the container is unhealthy. It stays so, and must be stopped.
 	Unhealthy string
+	// Answer is the best answer that the container has given to its probe. It never decreases.
+	Answer modelv1.ProbeAnswer
 }
 
 // CompleteHealthCheck returns the health check of a container from those of its service and its

@@ -26,16 +26,21 @@ type result struct {
 	success bool
 	reason  string      // of the failure
 	pauses  exec.Pauses // of the container, after a failure
+	answer  modelv1.ProbeAnswer
 }
 
 // check runs the check's command or probe once. It returns an error if that says nothing about the
-// container, because the runtime does not answer or the container has ended.
-func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
+// container, because the runtime does not answer or the container has ended. With mustBeReachable, an answer on
+// loopback alone is a failure.
+func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, mustBeReachable bool) (result, error) {
 	once := runCommand
 	if h.GetProbe() != nil {
 		once = runProbe
 	}
 	r, err := once(ctx, c, h)
+	if mustBeReachable && r.answer == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
+		r = onlyLoopback(h)
+	}
 	if err == nil && !r.success {
 		r.pauses, err = pausesOf(ctx, c)
 	}

@@ -8,6 +8,8 @@
 // its start period at the start interval until it is healthy. These additional checks can only
 // succeed: their failures do not count.
 //
+// A probe succeeds at the container's address or on loopback, and the state records where it was answered.
+//
 // Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
 package health
 
@@ -31,19 +33,31 @@ type UnhealthyError string
 
 func (e UnhealthyError) Error() string { return string(e) }
 
+// Config configures the checks of one container.
+type Config struct {
+	// MustBeReachable means that a probe cannot make the container healthy by an answer on loopback alone. It has no effect
+	// once the container has been healthy.
+	MustBeReachable bool
+	// OnAnswer receives the best answer that the container has given to its probe: the stored one at first, and then
+	// the one after each check. It may be nil.
+	OnAnswer func(modelv1.ProbeAnswer)
+	// Log is required.
+	Log *slog.Logger
+}
+
 // AwaitHealthy returns nil when the container is healthy. It returns an [UnhealthyError] if the
 // container is unhealthy, or [ErrNoCheck].
-func AwaitHealthy(ctx context.Context, c exec.Controller, log *slog.Logger) error {
-	return run(ctx, c, log, func(s exec.HealthState) bool { return s.Healthy })
+func AwaitHealthy(ctx context.Context, c exec.Controller, cfg Config) error {
+	return run(ctx, c, cfg, func(s exec.HealthState) bool { return s.Healthy })
 }
 
 // AwaitUnhealthy returns an [UnhealthyError] when the container is unhealthy, or [ErrNoCheck].
-func AwaitUnhealthy(ctx context.Context, c exec.Controller, log *slog.Logger) error {
-	return run(ctx, c, log, func(exec.HealthState) bool { return false })
+func AwaitUnhealthy(ctx context.Context, c exec.Controller, cfg Config) error {
+	return run(ctx, c, cfg, func(exec.HealthState) bool { return false })
 }
 
 // run checks the container until done returns true.
-func run(ctx context.Context, c exec.Controller, log *slog.Logger, done func(exec.HealthState) bool) error {
+func run(ctx context.Context, c exec.Controller, cfg Config, done func(exec.HealthState) bool) error {
 	found, err := load(ctx, c)
 	if err != nil {
 		return err
@@ -52,7 +66,11 @@ func run(ctx context.Context, c exec.Controller, log *slog.Logger, done func(exe
 		return ErrNoCheck
 	}
 	m := newMonitor(found)
+	m.mustBeReachable = cfg.MustBeReachable
 	for pause := m.firstPause(); m.state.Unhealthy == ""; pause = m.pause() {
+		if cfg.OnAnswer != nil {
+			cfg.OnAnswer(m.state.Answer)
+		}
 		if done(m.state) {
 			return nil
 		}
@@ -60,7 +78,7 @@ func run(ctx context.Context, c exec.Controller, log *slog.Logger, done func(exe
 			return ctx.Err()
 		}
 		if err := m.checkOnce(ctx, c); err != nil && ctx.Err() == nil {
-			log.LogAttrs(ctx, exec.LogLevel(err), "checking the health of a container failed, will retry",
+			cfg.Log.LogAttrs(ctx, exec.LogLevel(err), "checking the health of a container failed, will retry",
 				slog.String("container", c.ContainerID()), slog.Any("err", err))
 		}
 	}
@@ -88,6 +106,7 @@ type monitor struct {
 	check                   *modelv1.HealthCheck
 	interval, startInterval time.Duration
 	retries                 int
+	mustBeReachable         bool // see Config
 	// countsFrom is the time from which the next failure counts, until the container is healthy.
 	countsFrom time.Time
 	state      exec.HealthState
@@ -129,7 +148,7 @@ func (m *monitor) firstPause() time.Duration {
 // checkOnce checks the container and stores its state if that changes.
 func (m *monitor) checkOnce(ctx context.Context, c exec.Controller) error {
 	before, began := m.state, time.Now()
-	r, err := check(ctx, c, m.check)
+	r, err := check(ctx, c, m.check, m.mustBeReachable && !m.state.Healthy)
 	if err != nil || ctx.Err() != nil {
 		return ignoreGone(err)
 	}
@@ -163,8 +182,9 @@ func ignoreGone(err error) error {
 
 // record changes the state to that after a check that began at the given time.
 func (m *monitor) record(r result, began time.Time) {
+	m.state.Answer = max(m.state.Answer, r.answer)
 	if r.success {
-		m.state = exec.HealthState{Healthy: true}
+		m.state = exec.HealthState{Healthy: true, Answer: m.state.Answer}
 		return
 	}
 	if !m.state.Healthy {

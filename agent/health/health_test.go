@@ -69,7 +69,7 @@ func command(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	return h
 }
 
-var discard = slog.New(slog.DiscardHandler)
+var discard = Config{Log: slog.New(slog.DiscardHandler)}
 
 func TestContainerIsHealthyAfterFirstSuccess(t *testing.T) {
 	t.Parallel()
@@ -228,7 +228,7 @@ func TestContainerWithoutCheckIsNotChecked(t *testing.T) {
 	for _, check := range []*modelv1.HealthCheck{nil, {Test: []string{containerspec.TestNone}}, {Interval: 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, check, "exit 1")
-			for name, await := range map[string]func(context.Context, exec.Controller, *slog.Logger) error{"AwaitHealthy": AwaitHealthy, "AwaitUnhealthy": AwaitUnhealthy} {
+			for name, await := range map[string]func(context.Context, exec.Controller, Config) error{"AwaitHealthy": AwaitHealthy, "AwaitUnhealthy": AwaitUnhealthy} {
 				if err := await(t.Context(), f.agent(), discard); !errors.Is(err, ErrNoCheck) {
 					t.Errorf("%s with check %v: %v, want %v", name, check, err, ErrNoCheck)
 				}

@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +26,7 @@ func TestAPauseCountsNeitherAsAFailureNorForTheStartPeriod(t *testing.T) {
 			check := command(&modelv1.HealthCheck{Interval: int64(time.Second), StartPeriod: int64(10 * time.Second), Retries: 1})
 			c, began := paused{newFixture(t, check, "exit 1").agent()}, time.Now()
 			c.SaveHealth(t.Context(), exec.HealthState{Healthy: healthy})
-			err := AwaitUnhealthy(t.Context(), c, slog.New(slog.DiscardHandler))
+			err := AwaitUnhealthy(t.Context(), c, discard)
 			if got := time.Since(began); got < want || got > want+time.Second {
 				t.Errorf("healthy before: %v: %v after %v, want it with the first check after %v", healthy, err, got, want)
 			}

@@ -3,10 +3,13 @@ package task
 import (
 	"context"
 	"errors"
-	"log/slog"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/health"
+	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // awaitHealthy waits until the started container is healthy, unhealthy or has ended.
@@ -19,9 +22,11 @@ func (r *Runner) awaitHealthy(ctx context.Context) Outcome {
 }
 
 // await waits until the container has ended or check has a result.
-func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Controller, *slog.Logger) error) Outcome {
+func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Controller, health.Config) error) Outcome {
+	cfg := health.Config{MustBeReachable: r.mustBeReachable, Log: r.log}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	cfg.OnAnswer = func(a modelv1.ProbeAnswer) { r.recordAnswer(ctx, a) }
 	var result error
 	var panicked any
 	checked := make(chan struct{})
@@ -32,7 +37,7 @@ func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Con
 				stop()
 			}
 		}()
-		if result = check(ctx, r.ctrl, r.log); result == nil || isUnhealthy(result) {
+		if result = check(ctx, r.ctrl, cfg); result == nil || isUnhealthy(result) {
 			stop()
 		}
 	}()
@@ -50,6 +55,24 @@ func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Con
 		return Outcome{Unhealthy: result.Error()}
 	}
 	return Outcome{Err: err}
+}
+
+// recordAnswer records where the container has answered its probe. The next state carries the answer. If the answer is
+// new and no next state is due, recordAnswer reports the current state again.
+func (r *Runner) recordAnswer(ctx context.Context, a modelv1.ProbeAnswer) {
+	r.mu.Lock()
+	r.answer = max(r.answer, a)
+	staysStarting := r.mustBeReachable && a == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK
+	report := a > r.status.GetProbeAnswer() && (r.status.GetState() == taskstate.Running || staysStarting)
+	if report {
+		r.status = proto.CloneOf(r.status)
+		r.status.ProbeAnswer = a
+	}
+	status := r.status
+	r.mu.Unlock()
+	if report {
+		r.report(ctx, status)
+	}
 }
 
 func isUnhealthy(err error) bool {

@@ -32,8 +32,10 @@ type Config struct {
 	Desired State
 	// Status is the last known status; nil if there is none.
 	Status *modelv1.TaskStatus
-	// Report receives each new state, in order, before the next action. It may block to
-	// make the state durable. Required.
+	// MustBeReachable is described at [health.Config].
+	MustBeReachable bool
+	// Report receives each new state, in order, before the next action. It receives a state again if the answer to
+	// the probe has improved. It may block to make the state durable. Required.
 	Report func(ctx context.Context, status *modelv1.TaskStatus)
 	// Log receives the runner's log records. Required.
 	Log *slog.Logger
@@ -45,6 +47,8 @@ type Runner struct {
 	ctrl   exec.Controller
 	report func(context.Context, *modelv1.TaskStatus)
 	log    *slog.Logger
+
+	mustBeReachable bool
 
 	mu      sync.Mutex // guards the fields below; held for memory only
 	desired State
@@ -58,9 +62,10 @@ type Runner struct {
 	created bool
 	started bool // Start has succeeded
 	status  *modelv1.TaskStatus
-	action  Action             // the current action
-	retry   string             // see Retry
-	cancel  context.CancelFunc // ends the current action; nil between actions
+	answer  modelv1.ProbeAnswer // can be newer than that in status
+	action  Action              // the current action
+	retry   string              // see Retry
+	cancel  context.CancelFunc  // ends the current action; nil between actions
 }
 
 // NewRunner returns the runner of one task; Run runs it.
@@ -71,7 +76,7 @@ func NewRunner(c Config) *Runner {
 	}
 	return &Runner{
 		name: c.Name, ctrl: c.Controller, report: c.Report, log: c.Log,
-		desired: c.Desired, status: status,
+		mustBeReachable: c.MustBeReachable, desired: c.Desired, status: status, answer: status.GetProbeAnswer(),
 	}
 }
 
@@ -389,6 +394,7 @@ func (r *Runner) state() State {
 func (r *Runner) transition(ctx context.Context, tr Transition) {
 	next := statusOf(tr, time.Now())
 	r.mu.Lock()
+	next.ProbeAnswer = r.answer
 	r.status = advance(r.status, next)
 	r.mu.Unlock()
 	r.report(ctx, next)

@@ -40,7 +40,7 @@ func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskS
 	}
 	was, status := a.status, taskstate.Join(a.status, status)
 	a.status, a.acked = status, false
-	if status != was {
+	if status.GetState() != was.GetState() {
 		w.addEvent(t, a, actionOf(status))
 	}
 	b := w.queueState(ctx, t, a)
@@ -67,7 +67,7 @@ func (w *Worker) Acknowledge(ctx context.Context, t id.ID, status *modelv1.TaskS
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a := w.tasks[t]
-	if a == nil || a.acked || a.status.GetState() != status.GetState() {
+	if a == nil || a.acked || a.status.GetState() != status.GetState() || taskstate.Supersedes(a.status, status) {
 		return
 	}
 	a.acked = true

@@ -330,7 +330,7 @@ func (w *Worker) start(ctx context.Context, all *sync.WaitGroup, t id.ID, a *ass
 	controller := continuing{w.cfg.ClusterVolumes.Task(spec), func() bool { return w.onlyContinues(t) }}
 	r := &running{controller: controller, spec: spec, late: w.held, stop: stop, done: make(chan struct{}), runner: task.NewRunner(task.Config{
 		Name: spec.Name(), Controller: controller,
-		Desired: a.assignment.GetDesired(), Status: a.status, Log: w.cfg.Log,
+		Desired: a.assignment.GetDesired(), Status: a.status, MustBeReachable: a.assignment.GetMustBeReachable(), Log: w.cfg.Log,
 		Report: func(ctx context.Context, s *modelv1.TaskStatus) { w.report(ctx, t, s) },
 	})}
 	r.forceStop = sync.OnceFunc(func() { all.Go(func() { w.forceStop(ctx, t, controller) }) })

@@ -80,6 +80,7 @@ var flagsOfField = map[string][]string{
 	"ContainerSpec.health":         {"health-*", "no-healthcheck"},
 	"ContainerSpec.init":           {"init"},
 	"HealthCheck.probe":            {"health-http", "health-tcp"},
+	"HealthProbe.allow_loopback":   {"health-allow-loopback"},
 	"Limits.swap_bytes":            {"memory-swap"},
 	"Limits.swappiness":            {"memory-swappiness"},
 	"Resources.generic":            {"generic-resource*"},

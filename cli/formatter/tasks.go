@@ -20,7 +20,7 @@ const errorCells = 30
 var Tasks = Table{
 	Columns: []Column{
 		{"ID", "ID"}, {"Name", "NAME"}, {"Image", "IMAGE"}, {"Node", "NODE"}, {"DesiredState", "DESIRED STATE"},
-		{"CurrentState", "CURRENT STATE"}, {"Error", "ERROR"}, {"Ports", "PORTS"}, {"Run", "RUN"},
+		{"CurrentState", "CURRENT STATE"}, {"Error", "ERROR"}, {"Ports", "PORTS"}, {"Run", "RUN"}, {"Probe", "PROBE"},
 	},
 	Default: []Cell{
 		{Text: "{{.ID}}", DropOrder: 3}, {Text: "{{.Name}}", MinWidth: 12, Middle: true}, {Text: "{{.Image}}", DropOrder: 2, MinWidth: 12, Middle: true},
@@ -106,7 +106,14 @@ func taskRow(t *controlv1.TaskView, now int64, look TaskOptions) Row {
 		"Error":        taskError(t, look.NoTrunc),
 		"Ports":        look.HostPorts.of(t.GetTask()),
 		"Run":          runNumber(t.GetTask()),
+		"Probe":        probeAnswers[t.GetTask().GetStatus().GetProbeAnswer()],
 	}
+}
+
+// probeAnswers names the places at which a container has answered its probe.
+var probeAnswers = map[modelv1.ProbeAnswer]string{
+	modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK: "loopback",
+	modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS:  "address",
 }
 
 // TaskName returns the name of a task: "service.slot", or "service.node" without a slot.

@@ -20,8 +20,9 @@ type healthcheck struct {
 }
 
 type healthProbe struct {
-	Port     uint32
-	HTTPPath string `json:",omitempty"`
+	Port          uint32
+	HTTPPath      string `json:",omitempty"`
+	AllowLoopback bool   `json:",omitempty"`
 }
 
 func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
@@ -33,7 +34,7 @@ func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 		StartPeriod: time.Duration(h.GetStartPeriod()), StartInterval: time.Duration(h.GetStartInterval()), Retries: h.GetRetries(),
 	}
 	if p := h.GetProbe(); p != nil {
-		out.Probe = &healthProbe{Port: p.GetPort(), HTTPPath: p.GetHttpPath()}
+		out.Probe = &healthProbe{Port: p.GetPort(), HTTPPath: p.GetHttpPath(), AllowLoopback: p.GetAllowLoopback()}
 	}
 	return out
 }
@@ -48,5 +49,8 @@ func prettyHealth(d *formatter.Details, h *modelv1.HealthCheck) {
 	d.Field("Test", strings.Join(h.GetTest(), " "))
 	if h.GetProbe() != nil {
 		d.Field("Probe", containerspec.DescribeCheck(h))
+	}
+	if h.GetProbe().GetAllowLoopback() {
+		d.Field("AllowLoopback", "true")
 	}
 }

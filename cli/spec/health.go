@@ -16,6 +16,7 @@ func healthFlags() []cli.Flag {
 		text("health-cmd", "check the health of each container with `COMMAND`, a line for the container's shell (default: the check of the image)"),
 		text("health-http", "check the health with a GET request to `PORT/PATH` in each container, such as 8080/healthz; a status of 200 to 399 is healthy"),
 		text("health-tcp", "check the health with a connection to `PORT` in each container"),
+		&cli.BoolFlag{Name: "health-allow-loopback", Usage: "let updates succeed after which the port of --health-http or --health-tcp answers only on loopback"},
 		text("health-interval", "check the health every `TIME` (default: 30s)"),
 		text("health-timeout", "end a health check after `TIME`; it has then failed (default: 30s)"),
 		text("health-retries", "replace the task after `NUMBER` failed health checks in a row (default: 3)"),
@@ -26,7 +27,10 @@ func healthFlags() []cli.Flag {
 }
 
 // healthValues are the flags that set a value of the health check.
-var healthValues = []string{"health-cmd", "health-http", "health-tcp", "health-interval", "health-timeout", "health-retries", "health-start-period", "health-start-interval"}
+var healthValues = []string{
+	"health-cmd", "health-http", "health-tcp", "health-allow-loopback", "health-interval", "health-timeout", "health-retries",
+	"health-start-period", "health-start-interval",
+}
 
 // health returns the health check after the flags have changed h, which may be nil. As in Docker,
 // a value turns the check on again after --no-healthcheck, and an empty command or probe means that of the
@@ -44,6 +48,7 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	if p.any("health-cmd", "health-http", "health-tcp") || slices.Equal(next.GetTest(), []string{"NONE"}) {
 		next.Test, next.Probe = p.testOrProbe()
 	}
+	p.allowLoopback(next.GetProbe(), h.GetProbe())
 	if p.f.IsSet("health-retries") {
 		next.Retries = uint32(p.between("health-retries", 0, 1<<20)) //nolint:gosec // the range is checked
 	}
@@ -52,6 +57,20 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	set(p, &next.StartPeriod, "health-start-period", p.duration)
 	set(p, &next.StartInterval, "health-start-interval", p.duration)
 	return next
+}
+
+// allowLoopback applies --health-allow-loopback to a probe, which may be nil. Without the flag, the probe keeps the setting
+// of the old one.
+func (p *parser) allowLoopback(probe, old *modelv1.HealthProbe) {
+	const flag = "health-allow-loopback"
+	switch {
+	case probe == nil:
+		p.check(!p.f.IsSet(flag), "--"+flag+": the service needs --health-http or --health-tcp")
+	case p.f.IsSet(flag):
+		probe.AllowLoopback = p.f.Bool(flag)
+	default:
+		probe.AllowLoopback = old.GetAllowLoopback()
+	}
 }
 
 // testOrProbe returns the command or the probe in the flags. Both are nil for the check of the image.

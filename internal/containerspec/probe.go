@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -50,6 +51,17 @@ func CheckProbe(p *modelv1.HealthProbe) error {
 		return fmt.Errorf("path %.100q: want / and the characters of a URL; encode others, such as a space as %%20", path)
 	}
 	return nil
+}
+
+// PublishedProbePort returns the port that the probe of template checks if the service publishes that port, and otherwise 0.
+func PublishedProbePort(spec *modelv1.ServiceSpec, template *modelv1.TaskTemplate) uint32 {
+	port := template.GetContainer().GetHealth().GetProbe().GetPort()
+	for _, p := range slices.Concat(spec.GetPorts(), template.GetHostPorts()) {
+		if p.GetTarget() == port && p.GetProtocol() != modelv1.PortProtocol_PORT_PROTOCOL_UDP {
+			return port
+		}
+	}
+	return 0
 }
 
 // DescribeCheck returns the command of a health check, or its probe as in "HTTP 8080/healthz" and "TCP 5432".

@@ -58,13 +58,22 @@ func Parse(name string) (State, bool) {
 	return State(n), ok && State(n) != New
 }
 
-// Join returns the later of two observations, and a if their states are equal. Exit code,
+// Supersedes reports whether next is a later observation than old. It has a later state, or the same state and a better
+// answer to the probe. An observation of the end of a task never changes. Either may be nil.
+func Supersedes(next, old *modelv1.TaskStatus) bool {
+	if next.GetState() != old.GetState() {
+		return next.GetState() > old.GetState()
+	}
+	return next.GetProbeAnswer() > old.GetProbeAnswer() && !Terminal(old.GetState())
+}
+
+// Join returns the later of two observations, and a if neither supersedes the other. Exit code,
 // error and container id come from the same observation as the state. Either may be nil.
 func Join(a, b *modelv1.TaskStatus) *modelv1.TaskStatus {
 	switch {
 	case a == nil:
 		return b
-	case b == nil, b.GetState() <= a.GetState():
+	case !Supersedes(b, a):
 		return a
 	}
 	return b

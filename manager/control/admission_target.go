@@ -38,6 +38,7 @@ func (a *admission) applySettings() error {
 // addRevision stores the next revision, with the feature level that its agents need, and makes it the target.
 func (a *admission) addRevision(template *modelv1.TaskTemplate) error {
 	r := &modelv1.Revision{Service: a.svc.GetId(), Number: a.svc.GetLastRevision() + 1, Template: template}
+	r.PortWasReachable = a.tx.PortIsReachable(a.svc, template)
 	if level := featurelevel.OfTemplate(template); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
 		r.FeatureLevel = level
 	}

@@ -133,7 +133,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 	a.Put = append(a.Put, &dispatchv1.Assignment{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: snap.OnlyContinues(t),
-		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t),
+		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t), MustBeReachable: snap.MustBeReachable(t),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
 	// The template of an ended task may be deleted, but the node has what it needs.

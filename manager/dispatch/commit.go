@@ -27,6 +27,9 @@ func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) 
 			if task.GetStatus().GetRegistryUnreachable() && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Fifth {
 				task.Status.RegistryUnreachable = false // older managers do not know the field
 			}
+			if task.GetStatus().GetProbeAnswer() != 0 && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Sixth {
+				task.Status.ProbeAnswer = modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED // the same
+			}
 		}
 		b.add(r)
 		b.urgent = b.urgent || preparesSuccessor(agg.cfg.Store.Snapshot(), r)

@@ -83,7 +83,7 @@ func preparesSuccessor(snap *store.Snapshot, r *dispatchv1.NodeReports) bool {
 // merge adds one report. It reports whether the task is new in the batch.
 func (n *nodeBatch) merge(task id.ID, tr *dispatchv1.TaskReport) bool {
 	if i, ok := n.indexByTask[task]; ok {
-		if n.reports[i].GetStatus().GetState() < tr.GetStatus().GetState() {
+		if taskstate.Supersedes(tr.GetStatus(), n.reports[i].GetStatus()) {
 			n.reports[i] = tr
 		}
 		return false
@@ -125,7 +125,7 @@ func (b *reportBatch) operations(snap *store.Snapshot) []*logv1.Operation {
 			switch t := snap.Task(task); {
 			case t == nil || t.Node.IsZero():
 				unknown.Observations = append(unknown.Observations, taskObservation(tr, known.GetAt()))
-			case t.Node == n.node && t.Observed < tr.GetStatus().GetState() && !t.Terminal():
+			case t.Node == n.node && taskstate.Supersedes(tr.GetStatus(), t.Status()) && !t.Terminal():
 				known.Observations = append(known.Observations, taskObservation(tr, known.GetAt()))
 			}
 		}
@@ -157,7 +157,7 @@ func appendReports(ops []*logv1.Operation, r *logv1.Reports) []*logv1.Operation 
 // taskObservation returns a report in the format of the log, with times relative to at.
 func taskObservation(tr *dispatchv1.TaskReport, at int64) *logv1.TaskObservation {
 	st := tr.GetStatus()
-	if st.GetError() != "" || st.GetAgentAt() == 0 {
+	if st.GetError() != "" || st.GetAgentAt() == 0 || st.GetProbeAnswer() != 0 {
 		return &logv1.TaskObservation{Task: tr.GetTask(), Status: st}
 	}
 	return &logv1.TaskObservation{Task: tr.GetTask(), State: st.GetState(), AgentAt: st.GetAgentAt() - at, ExitCode: st.ExitCode}

@@ -169,8 +169,12 @@ func firstKeys[V any](m map[string]V, n int) []string {
 }
 
 func sanitizeStatus(s *modelv1.TaskStatus) *modelv1.TaskStatus {
+	answer := s.GetProbeAnswer()
+	if modelv1.ProbeAnswer_name[int32(answer)] == "" {
+		answer = modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED
+	}
 	return &modelv1.TaskStatus{
-		State: s.GetState(), At: s.GetAt(), AgentAt: s.GetAgentAt(), ExitCode: s.ExitCode,
+		State: s.GetState(), ProbeAnswer: answer, At: s.GetAt(), AgentAt: s.GetAgentAt(), ExitCode: s.ExitCode,
 		Error: rpc.OneLine(s.GetError(), maxReason), RegistryUnreachable: s.GetRegistryUnreachable(),
 	}
 }

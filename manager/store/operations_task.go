@@ -248,16 +248,31 @@ func (s *state) mergeReport(task, node id.ID, news *modelv1.TaskStatus) {
 	if !ok || old.Node.IsZero() || !node.IsZero() && old.Node != node {
 		return
 	}
-	if news.GetState() <= old.Observed || news.GetState() == taskstate.Remove {
+	if !taskstate.Supersedes(news, old.Status()) || news.GetState() == taskstate.Remove {
 		return
 	}
-	t := *old
-	t.observe(news)
-	s.recordRun(&t)
-	s.markVolumesUsed(&t)
+	t, at := *old, s.now
+	if news.GetState() == old.Observed { // only the answer is new, so the task keeps its times
+		t.observe(withAnswer(old.Status(), news.GetProbeAnswer()))
+		at = old.ObservedAt
+	} else {
+		t.observe(withAnswer(news, old.ProbeAnswer()))
+		s.recordRun(&t)
+		s.markVolumesUsed(&t)
+	}
 	c := taskChange(&t, old)
 	c.Observed = true
-	s.setTask(&t, s.now, c)
+	s.setTask(&t, at, c)
+}
+
+// withAnswer returns a status whose answer to the probe is at least the given one. It does not change st.
+func withAnswer(st *modelv1.TaskStatus, answer modelv1.ProbeAnswer) *modelv1.TaskStatus {
+	if answer <= st.GetProbeAnswer() {
+		return st
+	}
+	st = proto.CloneOf(st)
+	st.ProbeAnswer = answer
+	return st
 }
 
 // recordRun stores the facts of a new report in t that later reports and reboots would hide.

@@ -51,7 +51,7 @@ type Task struct {
 	// ClusterVolumes has the ids of the cluster volumes of the task. It is written with Node.
 	ClusterVolumes []id.ID
 	// Detail is the reported status if it has more than a state and its times: message,
-	// error, exit code or container. Else nil.
+	// error, exit code or the answer to a probe. Else nil.
 	Detail *modelv1.TaskStatus
 }
 
@@ -70,6 +70,9 @@ func (t *Task) ErrorText() string {
 	}
 	return t.Detail.GetError()
 }
+
+// ProbeAnswer returns where the container of t has answered its probe. It stays known after the end of t.
+func (t *Task) ProbeAnswer() modelv1.ProbeAnswer { return t.Detail.GetProbeAnswer() }
 
 // Terminal reports whether t has ended.
 func (t *Task) Terminal() bool { return taskstate.Terminal(t.Observed) }
@@ -155,7 +158,7 @@ func (t *Task) LostToReboot(rebootedAt int64) bool {
 func (t *Task) observe(st *modelv1.TaskStatus) {
 	t.Observed, t.ObservedAt, t.AgentAt = st.GetState(), st.GetAt(), st.GetAgentAt()
 	t.Detail = nil
-	if st.GetError() != "" || (st != nil && st.ExitCode != nil) {
+	if st.GetError() != "" || st.GetProbeAnswer() != 0 || (st != nil && st.ExitCode != nil) {
 		t.Detail = st
 	}
 }

@@ -10,6 +10,17 @@ import (
 )
 
 func (c *controller) Dial(_ context.Context, port uint16) (net.Conn, error) {
+	return c.dial(port, func(s Script) dialFunc { return s.Dial })
+}
+
+func (c *controller) DialAddress(_ context.Context, port uint16) (net.Conn, error) {
+	return c.dial(port, func(s Script) dialFunc { return s.DialAddress })
+}
+
+type dialFunc = func(port uint16) (net.Conn, error)
+
+// dial connects with the function that choose takes from the container's script.
+func (c *controller) dial(port uint16, choose func(Script) dialFunc) (net.Conn, error) {
 	found, _, script, err := c.find()
 	if err != nil {
 		return nil, err
@@ -20,8 +31,8 @@ func (c *controller) Dial(_ context.Context, port uint16) (net.Conn, error) {
 	switch {
 	case !running:
 		return nil, exec.ErrGone
-	case script.Dial == nil:
+	case choose(script) == nil:
 		return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, syscall.ECONNREFUSED)
 	}
-	return script.Dial(port)
+	return choose(script)(port)
 }

@@ -52,8 +52,10 @@ type Script struct {
 	// Process returns the shell script that an additional process runs (see runScript). Nil runs
 	// the last argument of the process.
 	Process func(exec.ProcessSpec) string
-	// Dial returns a connection to a port of the running container. Nil refuses all connections.
+	// Dial returns a connection to a port on the loopback address of the running container. Nil refuses all connections.
 	Dial func(port uint16) (net.Conn, error)
+	// DialAddress is Dial for the address of the container.
+	DialAddress func(port uint16) (net.Conn, error)
 }
 
 // A Host is a machine with containers. Its methods are safe for concurrent use.

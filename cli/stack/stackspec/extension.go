@@ -19,7 +19,7 @@ import (
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, csi-controller, csi-node, exclusive, health-http, health-tcp and identity"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-allow-loopback, health-http, health-tcp and identity"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -38,6 +38,7 @@ func (t *translator) setExtension(out *Service, value any) {
 		case "exclusive":
 			out.Spec.Exclusive = choose(t, at, text, map[string]bool{"true": true, "false": false})
 			out.NotExclusive = text == "false"
+		case allowLoopbackKey: // below, because it needs the probe
 		case "health-http":
 			t.setProbe(at, out.Template.GetContainer(), containerspec.ParseHTTPProbe, text)
 		case "health-tcp":
@@ -47,6 +48,21 @@ func (t *translator) setExtension(out *Service, value any) {
 		default:
 			t.unsupported(at, "want one of the keys %s", ownKeys)
 		}
+	}
+	if value, ok := own[allowLoopbackKey]; ok {
+		t.allowLoopback(out.Path.With(ownKey, allowLoopbackKey), out.Template.GetContainer().GetHealth().GetProbe(), fmt.Sprint(value))
+	}
+}
+
+const allowLoopbackKey = "health-allow-loopback"
+
+// allowLoopback translates that key for a probe, which may be nil.
+func (t *translator) allowLoopback(at Path, probe *modelv1.HealthProbe, text string) {
+	allow := choose(t, at, text, map[string]bool{"true": true, "false": false})
+	if probe != nil {
+		probe.AllowLoopback = allow
+	} else if allow {
+		t.warn(at, "no effect: the service is not checked with health-http or health-tcp")
 	}
 }
 

@@ -28,6 +28,7 @@ func TestAProbeReplacesTheTestOfTheFileAndUsesItsIntervals(t *testing.T) {
 		want  *modelv1.HealthCheck
 	}{
 		{map[string]any{"health-http": "80/up"}, curl, &modelv1.HealthCheck{Interval: int64(time.Second), Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "/up"}}},
+		{map[string]any{"health-tcp": 80, "health-allow-loopback": "true"}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 80, AllowLoopback: true}}},
 		{map[string]any{"health-tcp": 5432}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 5432}}},
 		{map[string]any{"health-tcp": 5432}, &types.HealthCheckConfig{Disable: true}, &modelv1.HealthCheck{Test: []string{"NONE"}}},
 	} {

@@ -70,6 +70,7 @@ services:
     x-skep:
       identity: {command: /reload}
       health-http: 9100/metrics
+      health-allow-loopback: true
     deploy: {mode: global, endpoint_mode: dnsrr}
   db:
     image: db:1

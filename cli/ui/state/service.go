@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/shell"
@@ -28,6 +29,8 @@ const (
 	RunFailed
 	// TaskWaits means that a slot is Waiting, that a successor has no node, or that a node gets no task of a global service.
 	TaskWaits
+	// OnlyLoopback means that a running task answers on a published port only on loopback, so its clients fail.
+	OnlyLoopback
 )
 
 // A Service is a service with its slots.
@@ -166,8 +169,25 @@ func trouble(s *Service) Trouble {
 		return UpdatePaused
 	case len(s.In(Failing)) > 0:
 		return TaskFails
+	case slices.ContainsFunc(s.Slots, s.answersOnlyOnLoopback):
+		return OnlyLoopback
 	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "", slices.ContainsFunc(s.Slots, (*Slot).successorWaits):
 		return TaskWaits
 	}
 	return NoTrouble
+}
+
+// answersOnlyOnLoopback reports whether the task of a slot runs, but its clients cannot reach the published port that it probes.
+func (s *Service) answersOnlyOnLoopback(slot *Slot) bool {
+	task := slot.Task.GetTask()
+	if !slot.Runs() || task.GetStatus().GetProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
+		return false
+	}
+	switch task.GetRevision() {
+	case s.GetService().GetTarget():
+		return containerspec.PublishedProbePort(s.Spec(), s.GetTemplate()) != 0
+	case s.GetService().GetPrevious():
+		return containerspec.PublishedProbePort(s.Spec(), s.GetPreviousTemplate()) != 0
+	}
+	return false // the view does not have the template
 }

@@ -25,6 +25,8 @@ func Trouble(s *state.Service) string {
 		nodes := Names(s.In(state.Failing), func(slo *state.Slot) string { return cmp.Or(slo.Failure.GetNodeName(), "a former node") })
 		slices.SortFunc(nodes, formatter.CompareNatural)
 		return "fails on " + List(slices.Compact(nodes))
+	case state.OnlyLoopback:
+		return "answers only on loopback"
 	case state.UpdatePaused:
 		return "has a paused update"
 	case state.RunFailed:

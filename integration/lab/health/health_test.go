@@ -48,6 +48,7 @@ func TestHealthChecks(t *testing.T) {
 		{"a healthy container outlives a restart of the daemon", restart},
 		{"an unhealthy task is replaced", replace},
 		{"an update stops if its new task never becomes healthy", update},
+		{"an update fails if clients cannot reach the port any more", loopback},
 	} {
 		if !t.Run(tt.name, func(t *testing.T) { tt.run(&swarm{&fixture.Stage{T: t, Ctx: s.Ctx, Lab: s.Lab, Hosts: s.Hosts}}) }) {
 			break // the next test needs the state that this one leaves
@@ -112,4 +113,29 @@ func update(s *swarm) {
 	s.Must("m1", "ctl explain web", "web: update paused: task ", ": unhealthy: broken\n  ctl service update web continues it")
 	s.Must("m1", connect, "hello")
 	s.Must("m1", "ctl service inspect --pretty web", "Healthcheck:", "CMD-SHELL echo broken; exit 1")
+}
+
+// loopback uses a service whose server listens at the address in its variable AT, or else at its host name.
+func loopback(s *swarm) {
+	const page, answer = `timeout 2 busybox wget -qO- http://w1:8081/page 2>&1`, `ctl service ps -f desired-state=running --format '{{.Probe}}' app`
+	s.Must("m1", `ctl service rm web && ctl service create -q --no-resolve-image --name app --publish 8081:80 --constraint node.hostname==w1 `+
+		`--update-order start-first --update-failure-action rollback --update-monitor 500ms --rollback-monitor 500ms --stop-grace-period 1s `+
+		`--mount type=bind,source=/tmp/srv,target=/srv --health-http 80/page --health-interval 500ms `+
+		`alpine sh -c 'exec httpd -f -h /srv -p ${AT:-$(hostname -i)}:80'`)
+	s.Must("m1", answer, "address")
+	s.Until("m1", page, "hello")
+
+	// The node forwards port 8081 of its addresses to app, which must not count as the address of another service.
+	s.Must("m1", "ctl service create -q --no-resolve-image --name shared --network host --constraint node.hostname==w1 --update-monitor 100ms "+
+		"--health-tcp 8081 --health-timeout 1s --health-start-interval 100ms alpine sleep 1d")
+	s.Must("m1", "ctl service ps --format '{{.Probe}}' shared", "loopback")
+	s.Must("m1", "ctl service rm shared")
+
+	s.MustExit("m1", "ctl service update --env-add AT=127.0.0.1 app", 1, "port 80 answers only on loopback", "--health-allow-loopback")
+	s.Must("m1", page, "hello")
+
+	s.Must("m1", "ctl service update --env-add AT=127.0.0.1 --health-allow-loopback app")
+	s.Must("m1", answer, "loopback")
+	s.Must("m1", "ctl explain app", "app.1: port 80 is published, but answers only on loopback")
+	s.Must("m1", "ctl explain", "app answers only on loopback.")
 }

@@ -124,6 +124,8 @@ func (e *explainer) reason(t *store.Task) reason {
 		return e.prepared(t)
 	case e.certificateFault(t).text != "":
 		return e.certificateFault(t)
+	case e.onlyLoopback(t).text != "":
+		return e.onlyLoopback(t)
 	case t.Observed < taskstate.Running:
 		return e.starting(t)
 	}
@@ -133,6 +135,28 @@ func (e *explainer) reason(t *store.Task) reason {
 			command = "ctl service ps --no-trunc " + shortServiceName(e.snap, t)
 		}
 		return reason{rank: rankNoted, text: "it runs, after " + countFailures(count) + ": " + errorText(last), command: command}
+	}
+	return reason{}
+}
+
+// onlyLoopback explains a task whose probe was answered only on loopback, if that keeps the task from running or the
+// port is published. Otherwise the text is empty, because the port may be meant only for the probe.
+func (e *explainer) onlyLoopback(t *store.Task) reason {
+	if t.ProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
+		return reason{}
+	}
+	template, service := e.snap.Revision(t.Service, t.Revision).GetTemplate(), shortServiceName(e.snap, t)
+	r := reason{rank: rankFailing, command: "ctl service inspect --pretty " + service, evidence: []string{
+		"change the arguments, variables or configuration of the program, so that it listens on 0.0.0.0 instead of 127.0.0.1 or localhost",
+	}}
+	if t.Observed < taskstate.Running {
+		r.text = fmt.Sprintf("port %d answers only on loopback, but clients could reach it before this update", template.GetContainer().GetHealth().GetProbe().GetPort())
+		r.evidence = append(r.evidence, "if clients do not need the port: ctl service update --health-allow-loopback "+service)
+		return r
+	}
+	if port := containerspec.PublishedProbePort(e.snap.Service(t.Service).GetSpec(), template); port != 0 {
+		r.text = fmt.Sprintf("port %d is published, but answers only on loopback, so clients cannot reach it", port)
+		return r
 	}
 	return reason{}
 }

@@ -57,3 +57,31 @@ func TestALoopIsTheCauseAtEachStepOfTheNextTask(t *testing.T) {
 		})
 	}
 }
+
+func TestAPublishedPortThatAnswersOnlyOnLoopbackIsAFault(t *testing.T) {
+	t.Parallel()
+	const address, loopback = modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS, modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK
+	for name, tt := range map[string]struct {
+		port   *modelv1.PublishedPort
+		answer modelv1.ProbeAnswer
+		fault  bool
+	}{
+		"the probed port":   {&modelv1.PublishedPort{Published: 8080, Target: 80}, loopback, true},
+		"a reachable port":  {&modelv1.PublishedPort{Published: 8080, Target: 80}, address, false},
+		"an unknown answer": {&modelv1.PublishedPort{Published: 8080, Target: 80}, 0, false},
+		"another port":      {&modelv1.PublishedPort{Published: 80, Target: 81}, loopback, false},
+		"a UDP port":        {&modelv1.PublishedPort{Published: 80, Target: 80, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}, loopback, false},
+	} {
+		w := newWorld(t, 1)
+		req := swarmtest.Web()
+		req.Spec.Ports = []*modelv1.PublishedPort{tt.port}
+		req.Template.Container.Health = &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 80}}
+		w.Task(91, w.PutService(req), 1, 1, taskstate.Starting)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+			Task: swarmtest.Num(91).Bytes(), Node: swarmtest.Num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Running, ProbeAnswer: tt.answer},
+		}}})
+		if got := w.FormatAnswer("web"); strings.Contains(got, "web.1: port 80 is published, but answers only on loopback") != tt.fault {
+			t.Errorf("%s: got %q, want a fault: %t", name, got, tt.fault)
+		}
+	}
+}
