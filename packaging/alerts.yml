@@ -72,6 +72,11 @@ groups:
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10
         annotations:
           summary: "The service {{ $labels.service }} has lacked tasks for more than 5 of the last 10 minutes. The command ctl explain shows the reason."
+      - alert: SkepServiceOnLoopback
+        expr: max by (service) (skep_cluster_loopback_tasks) > 0
+        for: 1m
+        annotations:
+          summary: "Clients cannot reach the service {{ $labels.service }}, because its published port answers only on loopback. The command ctl explain shows the tasks."
       - alert: SkepJobMissesRuns
         # "min": a manager that is cut off sees no new runs.
         expr: min by (service) (skep_job_missed_runs) >= 2

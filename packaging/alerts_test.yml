@@ -71,6 +71,16 @@ tests:
           - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
           - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
 
+  - name: the published port of a service answers only on loopback
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_cluster_loopback_tasks{job="skep",instance="a",service="web"}', values: 2x62}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepServiceOnLoopback",service="web"}', value: 1}
+
   - name: one job misses two runs, and a manager that is cut off sees no runs of another
     interval: 1m
     input_series:

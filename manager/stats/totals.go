@@ -73,6 +73,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
+	// LoopbackTasks has the number of tasks whose published port answers only on loopback, by the name of their service.
+	LoopbackTasks map[string]int
 	// CanaryAges has the seconds since the start of each update that needs a promotion, by the name of its service.
 	CanaryAges map[string]int
 	// ScheduledJobs has the jobs with a schedule, by name.
@@ -106,6 +108,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	}
 	lost := c.nodes(snap, now)
 	c.MissingTasks, c.UntrustedServices = missingTasks(snap, lost), untrustedServices(snap)
+	c.LoopbackTasks = loopbackTasks(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
 	c.CanaryAges = canaryAges(snap, now)
 	var states [1024 / 32]int // states are multiples of 32
