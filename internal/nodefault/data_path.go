@@ -58,11 +58,11 @@ func unreachableText(fault *modelv1.DataPathFault) string {
 	if cause := fault.GetCause(); cause != "" {
 		return text + ": " + cause
 	}
-	return text
+	return text + "; a firewall may block its UDP port"
 }
 
 func lostPeersText(fault *modelv1.DataPathFault) string {
-	return "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path"
+	return "it cannot exchange packets with " + lostPeers(fault, ", ") + " on the data path; a firewall may block their UDP port"
 }
 
 // lostPeers joins the names of the lost peers.
