@@ -13,7 +13,6 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/cluster"
 	"github.com/skep-project/skep/internal/wait"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 const (
@@ -64,10 +63,11 @@ func (c *webClient) send(ctx context.Context, through *cluster.Member) {
 	}
 }
 
-// explain returns the first fault that "ctl explain" shows for webService, or "" if it finds none.
+// explain returns the first fault that "ctl explain" shows without arguments, or "" if it finds none. Operators do not
+// know where to look, so the question names no service.
 func (c *webClient) explain(ctx context.Context) string {
 	for _, m := range c.fleet.Managers() {
-		if findings, err := m.Explain(ctx, webService); err == nil {
+		if findings, err := m.Explain(ctx); err == nil {
 			return presentFault(findings)
 		}
 	}
@@ -76,10 +76,10 @@ func (c *webClient) explain(ctx context.Context) string {
 
 // presentFault returns the first cause that is not the note about a past failure. In a soak, the service nearly always
 // has that note, so it would excuse every outage. No field of a finding marks it.
-func presentFault(findings []*controlv1.Finding) string {
+func presentFault(findings []cluster.Finding) string {
 	for _, f := range findings {
-		if !strings.Contains(f.GetCause(), ": it runs, after ") {
-			return f.GetCause()
+		if !strings.Contains(f.Cause, ": it runs, after ") {
+			return f.Cause
 		}
 	}
 	return ""

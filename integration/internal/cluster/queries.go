@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -53,17 +54,22 @@ func (m *Member) Tasks(ctx context.Context, service string) ([]*controlv1.TaskVi
 	return resp.GetTasks(), nil
 }
 
-// Explain returns the faults that "ctl explain" shows for a service, task or node on this member.
-func (m *Member) Explain(ctx context.Context, ref string) ([]*controlv1.Finding, error) {
-	cc, err := m.Dial()
+// A Finding is a fault that "ctl explain" shows.
+type Finding struct{ Cause string }
+
+// Explain returns the findings of "ctl explain" without arguments on the member.
+func (m *Member) Explain(ctx context.Context) ([]Finding, error) {
+	ctx, stop := context.WithTimeout(ctx, 3*callTimeout) // the manager waits for nodes that do not answer
+	defer stop()
+	out, err := m.Run(ctx, "ctl explain --format json")
 	if err != nil {
 		return nil, err
 	}
-	defer cc.Close()
-	ctx, stop := context.WithTimeout(ctx, 3*callTimeout) // the manager waits for nodes that do not answer
-	defer stop()
-	resp, err := controlv1.NewControlClient(cc).Explain(ctx, &controlv1.ExplainRequest{Ref: ref})
-	return resp.GetFindings(), err
+	var explanation struct{ Findings []Finding }
+	if err := json.Unmarshal([]byte(out), &explanation); err != nil {
+		return nil, fmt.Errorf("read the output of ctl explain: %w", err)
+	}
+	return explanation.Findings, nil
 }
 
 // Leader returns the leader, as the first responding manager reports it.
