@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/filespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -100,6 +101,7 @@ func (n noun) reportVersion(ctx context.Context, c *cli.Context, api *conn.Conn,
 	default:
 		api.Streams().Info("%s %s has this data already, nothing was changed", n.name, name)
 	}
+	api.Streams().Warnings(filespec.OlderVersionWarnings(v.file, v.users))
 	if err := api.Streams().Println("%s", version); err != nil || !isNext || c.Bool("detach") {
 		return err
 	}

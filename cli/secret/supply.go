@@ -38,6 +38,7 @@ func supply(ctx context.Context, c *cli.Context, api *conn.Conn, data []byte) er
 	if resp.GetUnchanged() && !c.Bool("quiet") {
 		s.Info("secret %s has this data already, nothing was changed", name)
 	}
+	s.Warnings(resp.GetWarnings())
 	if err := s.Println("%s", formatter.ID(resp.GetId())); err != nil || resp.GetUnchanged() || c.Bool("detach") {
 		return err
 	}

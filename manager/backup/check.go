@@ -154,7 +154,7 @@ func (c *checker) services() {
 		c.require(!x.IsZero() && name != "", "service %s has no name", x.Short())
 		c.checkVersions("service "+name, svc.GetMeta())
 		c.require(svc.GetSpec().GetMode() != nil, "service %s is neither replicated nor global", name)
-		for _, number := range []uint64{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()} {
+		for _, number := range []uint64{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget(), svc.GetPreviousRelease()} {
 			c.require(number == 0 || c.snap.Revision(x, number) != nil, "service %s refers to its revision %d, which does not exist", name, number)
 		}
 		c.require(svc.GetCurrent() > 0 || svc.GetTarget() > 0, "service %s has no revision", name)

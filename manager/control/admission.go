@@ -94,6 +94,7 @@ var admissionSteps = []struct {
 	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
 	{(*admission).revise, anyRevision | promotion},
+	{(*admission).keepPreviousRelease, anyRequest | fileRotation},
 	{(*admission).setCanaries, anyRequest},
 	{(*admission).checkCanaryTarget, anyRequest},
 	{(*admission).checkTeamRules, anyRequest},
@@ -107,6 +108,7 @@ var admissionSteps = []struct {
 	{(*admission).keepClientData, anyRequest},
 	{(*admission).store, anyRevision | imageCheck | teamRelease | promotion},
 	{(*admission).checkTeamLimits, anyRequest},
+	{(*admission).warnOfOlderData, rollback},
 	{(*admission).warn, anyRequest},
 }
 

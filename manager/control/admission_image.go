@@ -43,7 +43,7 @@ func (a *admission) keepImageProofs() error {
 	if !added {
 		return nil
 	}
-	used := lookup.Images(a.tx.Snapshot, a.svc, lookup.UsedRevisions(a.tx.Snapshot, a.svc))
+	used := lookup.Images(a.tx.Snapshot, a.svc, append(lookup.UsedRevisions(a.tx.Snapshot, a.svc), a.svc.GetPreviousRelease()))
 	a.svc.ImageProofs = slices.DeleteFunc(a.svc.ImageProofs, func(p *modelv1.ImageProof) bool {
 		return !slices.ContainsFunc(used, func(image reference.Named) bool { return imagetrust.Pinned(image) == p.GetImage() })
 	})

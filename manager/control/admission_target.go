@@ -1,11 +1,9 @@
 package control
 
 import (
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -35,25 +33,21 @@ func (a *admission) applySettings() error {
 	return nil
 }
 
-// addRevision stores the next revision, with the feature level that its agents need, and makes it the target.
+// addRevision stores the next revision, and makes it the target.
 func (a *admission) addRevision(template *modelv1.TaskTemplate) error {
-	r := &modelv1.Revision{Service: a.svc.GetId(), Number: a.svc.GetLastRevision() + 1, Template: template}
-	r.PortWasReachable = a.tx.PortIsReachable(a.svc, template)
-	if level := featurelevel.OfTemplate(template); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
-		r.FeatureLevel = level
-	}
-	orchestrate.Revise(a.svc, r.GetNumber(), now(a.tx.Snapshot))
-	return a.tx.PutRevision(r)
+	number, err := a.putRevision(&modelv1.Revision{Template: template, PortWasReachable: a.tx.PortIsReachable(a.svc, template)})
+	orchestrate.Revise(a.svc, number, now(a.tx.Snapshot))
+	return err
 }
 
-// rollBack makes the previous revision the target.
-func (a *admission) rollBack() error {
-	name := a.svc.GetSpec().GetName()
-	if a.svc.GetPrevious() == 0 {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s does not have a previous revision to roll back to", name),
-			"change it with: ctl service update "+name)
+// putRevision stores r as the next revision, with the feature level that its agents need.
+func (a *admission) putRevision(r *modelv1.Revision) (number uint64, err error) {
+	a.svc.LastRevision++
+	r.Service, r.Number = a.svc.GetId(), a.svc.GetLastRevision()
+	if level := featurelevel.OfTemplate(r.GetTemplate()); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
+		r.FeatureLevel = level
 	}
-	return orchestrate.RollBack(a.svc, now(a.tx.Snapshot))
+	return r.GetNumber(), a.tx.PutRevision(r)
 }
 
 // clearUpdateResult removes the result of an earlier update from svc, a service that changes without an

@@ -56,8 +56,8 @@ func printable(text string) bool {
 
 // updateAuths updates the registry credentials of svc. fresh, if not nil, replaces the
 // credentials for its registry. Credentials stay while the current, previous or target
-// revision uses their registry, so a rollback can still pull its image, or the run of a job that is
-// in progress. If fresh is empty, all credentials are removed.
+// revision or the previous release uses their registry, so a rollback can still pull its image, or the
+// run of a job that is in progress. If fresh is empty, all credentials are removed.
 func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth) error {
 	if fresh == nil && len(svc.GetRegistryAuths()) == 0 || fresh != nil && proto.Size(fresh) == 0 {
 		svc.RegistryAuths = nil
@@ -74,7 +74,7 @@ func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth
 		auths = slices.DeleteFunc(auths, func(a *modelv1.RegistryAuth) bool { return a.GetRegistry() == fresh.GetRegistry() })
 		auths = append(auths, fresh)
 	}
-	used := []string{registry(svc.GetCurrent()), registry(svc.GetPrevious()), registry(svc.GetTarget())}
+	used := []string{registry(svc.GetCurrent()), registry(svc.GetPrevious()), registry(svc.GetTarget()), registry(svc.GetPreviousRelease())}
 	if run := servicemode.LastRun(svc); run.GetEndedAt() == 0 {
 		used = append(used, registry(run.GetRevision()))
 	}

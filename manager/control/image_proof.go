@@ -77,7 +77,7 @@ func needsRegistry(v imagetrust.Verdict) bool {
 func queryUpdate(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) imageQuery {
 	t := msg.GetTemplate()
 	if msg.GetRollback() {
-		if t = snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate(); !strings.Contains(t.GetContainer().GetImage(), "@") {
+		if t = rollbackTemplate(snap, svc, msg); !strings.Contains(t.GetContainer().GetImage(), "@") {
 			return imageQuery{}
 		}
 	}

@@ -68,9 +68,16 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg rotateRequest,
 		return nil, err
 	}
 	resp := &controlv1.RotateSecretResponse{Id: a.Object.Bytes(), Unchanged: unchanged}
-	if snap := s.snapshot(); !onlySupplies(ctx) {
-		next := snap.File(a.Object)
-		resp.Users = ft.userViews(snap, next, ft.versions(snap, next))
+	snap := s.snapshot()
+	next := snap.File(a.Object)
+	users := ft.userViews(snap, next, ft.versions(snap, next))
+	if unchanged {
+		resp.Warnings = filespec.OlderVersionWarnings(next, users)
+	}
+	if !onlySupplies(ctx) {
+		resp.Users = users
+	} else if name := next.GetSpec().GetName(); len(resp.GetWarnings()) > 0 {
+		resp.Warnings = []string{fmt.Sprintf("at least one service still uses an older version of secret %s; an operator finds it with: ctl secret inspect --pretty %s", name, name)}
 	}
 	return resp, nil
 }

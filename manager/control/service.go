@@ -93,7 +93,7 @@ func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, i
 }
 
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
-// also roll back to the previous revision.
+// also roll back to the previous revision or release.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	checked, image := msg, imageAnswer{}
 	find := func(snap *store.Snapshot) (id.ID, error) {
@@ -129,9 +129,12 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest, ima
 		spec: msg.GetSpec(), networks: networkEdit{remove: msg.GetNetworksRm(), add: msg.GetNetworksAdd()}, latestDefaults: msg.GetLatestDefaults(),
 		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, canaries: msg.GetCanaries(),
 	}
-	if msg.GetRollback() {
+	switch {
+	case msg.GetPreviousRelease():
+		a.origin, a.chooseTarget = rollback, a.rollBackRelease
+	case msg.GetRollback():
 		a.origin, a.chooseTarget = rollback, a.rollBack
-	} else if msg.GetTemplate() != nil || a.latestDefaults || !a.networks.isEmpty() {
+	case msg.GetTemplate() != nil || a.latestDefaults || !a.networks.isEmpty():
 		a.template = proto.CloneOf(cmp.Or(msg.GetTemplate(), a.running))
 	}
 	if err := a.admit(); err != nil {
@@ -148,6 +151,8 @@ func checkEditable(svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) er
 		return lookup.NotFound("service", msg.GetRef())
 	case svc.GetRemoving():
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s is being removed", msg.GetRef())
+	case msg.GetPreviousRelease() && !msg.GetRollback():
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: only a rollback can return to the previous release", msg.GetRef())
 	case msg.GetVersion() == 0 && !msg.GetRollback():
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: the version that the change is based on is missing", msg.GetRef())
 	case msg.GetVersion() != 0 && !hasSettingsOf(svc, msg.GetVersion()):
@@ -231,7 +236,7 @@ func templateToCheck(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.
 	if !msg.GetRollback() {
 		return msg.GetTemplate()
 	}
-	mounts := slices.Clone(snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate().GetContainer().GetMounts())
+	mounts := slices.Clone(rollbackTemplate(snap, svc, msg).GetContainer().GetMounts())
 	mounts = slices.DeleteFunc(mounts, func(m *modelv1.Mount) bool { return !m.GetCheckOptions() })
 	return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: mounts}}
 }

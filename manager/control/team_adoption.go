@@ -113,14 +113,32 @@ func (c *teamChange) checkService(svc *modelv1.Service) error {
 	for _, number := range slices.Compact(numbers) {
 		c.checkRevision(svc, number)
 	}
-	previous := teamChange{tx: c.tx, team: c.team}
-	if previous.checkRevision(svc, svc.GetPrevious()); len(previous.obstacles) == 0 || svc.GetRemoving() {
+	return c.dropForbiddenRollbacks(svc)
+}
+
+// dropForbiddenRollbacks makes a service forget its previous revision and its previous release if they break the new rules.
+func (c *teamChange) dropForbiddenRollbacks(svc *modelv1.Service) error {
+	obstacleOf := func(number uint64) string {
+		trial := teamChange{tx: c.tx, team: c.team}
+		if trial.checkRevision(svc, number); number == 0 || len(trial.obstacles) == 0 {
+			return ""
+		}
+		return trial.obstacles[0]
+	}
+	previous, release := obstacleOf(svc.GetPrevious()), obstacleOf(svc.GetPreviousRelease())
+	if previous == "" && release == "" || svc.GetRemoving() {
 		return nil
 	}
-	c.warnIf(true, "service %s cannot be rolled back any more: %s", name, previous.obstacles[0])
-	a := newAdmission(c.tx, x, teamRules)
+	c.warnIf(previous != "", "service %s cannot be rolled back any more: %s", svc.GetSpec().GetName(), previous)
+	c.warnIf(release != "", "service %s cannot return to its previous release any more: %s", svc.GetSpec().GetName(), release)
+	a := newAdmission(c.tx, idOf(svc.GetId()), teamRules)
 	a.chooseTarget = func() error {
-		a.svc.Previous = 0
+		if previous != "" {
+			a.svc.Previous = 0
+		}
+		if release != "" {
+			a.svc.PreviousRelease = 0
+		}
 		return nil
 	}
 	return a.admit()

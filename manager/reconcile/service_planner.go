@@ -455,7 +455,7 @@ func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 	in := reap.Input{
 		Nodes: sp.reapNodes, Global: global, Removing: sp.service.GetRemoving(),
-		Kept:    []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget()},
+		Kept:    []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget(), sp.service.GetPreviousRelease()},
 		History: sp.snap.Cluster().GetSpec().GetTaskHistory(),
 		Now:     sp.now,
 	}

@@ -354,7 +354,7 @@ func (s *state) removeRevision(key []byte) *Conflict {
 		return nil
 	}
 	svc := snap.Service(service)
-	if number == svc.GetCurrent() || number == svc.GetPrevious() || number == svc.GetTarget() {
+	if number == svc.GetCurrent() || number == svc.GetPrevious() || number == svc.GetTarget() || number == svc.GetPreviousRelease() {
 		return conflictf(KindRevision, key, "is in use by its service")
 	}
 	for t := range snap.TasksByService(service) {

@@ -60,6 +60,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
 	e.outdatedBackups(svc)
+	e.outdatedFiles(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
 	e.unheldAddresses(svc)

@@ -57,6 +57,7 @@ func checks(replaced floating.Replaced) []check {
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
 		{"node-loss", medium, "these services lose tasks or data with one node", nodeLoss},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
+		{"older-versions", medium, "these services lack the current data of a secret or config, so they can have a revoked password or an expiring certificate", olderVersions},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 		{"team-managers", medium, "root on a manager, also by a fault of the kernel, gives these teams the whole swarm", teamManagers},
 		{"team-labels", medium, "these labels can stop a Traefik that all teams share, or make it read any of its files or call any address", teamLabels},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -123,6 +124,25 @@ func TestAnAllowanceEndsOnlyUnusedAndTakesTheRollbackWithIt(t *testing.T) {
 		if _, none := reconcile.NewPreview(w.Snapshot()).Refusals(swarmtest.ID(w.View("shop_web").GetService().GetId()), 1, 1); !none {
 			w.Error("a node would get a task of the forbidden revision")
 		}
+	})
+}
+
+func TestAnEndedAllowanceAlsoTakesThePreviousRelease(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+		w.must(w.team("shop", `allow: "bind=/"`))
+		w.must(w.service(w.as("shop"), "shop_web", bindsRoot))
+		w.run()
+		w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts = nil }))
+		w.run()
+		w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }))
+		w.run()
+		change, err := w.updateTeam("shop", "")
+		if w.must(change, err); !strings.Contains(strings.Join(change.GetWarnings(), "\n"), "shop_web cannot return to its previous release") {
+			w.Errorf("got the warnings %q, want one about the previous release", change.GetWarnings())
+		}
+		w.WantRefusal(w.Update("shop_web", rollBackRelease), errdefs.IsFailedPrecondition, "do not have a previous release", "")
 	})
 }
 

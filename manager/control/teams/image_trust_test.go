@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"pgregory.net/rapid"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -20,6 +21,7 @@ import (
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -78,6 +80,32 @@ func toImage(image string) func(*controlv1.UpdateServiceRequest) {
 }
 
 func rollBack(r *controlv1.UpdateServiceRequest) { r.Spec, r.Template, r.Rollback = nil, nil, true }
+
+func rollBackRelease(r *controlv1.UpdateServiceRequest) {
+	rollBack(r)
+	r.PreviousRelease = true
+}
+
+func TestThePreviousReleaseMustHaveATrustedImage(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+		w.enforceShop()
+		w.must(w.changeTrust(`add {pattern: "example.com/old/*"}`))
+		w.must(w.service(w.Server, "web", withImage("example.com/old/web:1")))
+		w.run()
+		w.must(nil, w.Update("web", toImage("example.com/shop/web:2")))
+		w.run()
+		w.must(nil, w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }))
+		w.run()
+		w.must(w.changeTrust(`remove {pattern: "example.com/old/*"}`))
+		w.WantRefusal(w.Update("web", rollBackRelease), errdefs.IsFailedPrecondition, "no rule allows it", "ctl image trust add example.com/old/web")
+		w.must(w.changeTrust(`add {pattern: "example.com/old/*"}`))
+		if w.must(nil, w.Update("web", rollBackRelease)); w.imageOf("web") != pinned("example.com/old/web:1") {
+			w.Errorf("the service has %s, want its first image", w.imageOf("web"))
+		}
+	})
+}
 
 func (w *world) imageOf(service string) string {
 	return w.View(service).GetTemplate().GetContainer().GetImage()

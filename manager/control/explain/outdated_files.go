@@ -1,0 +1,34 @@
+package explain
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/manager/control/lookup"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// outdatedFiles adds the secrets and configs of which a service uses an older version.
+func (e *explainer) outdatedFiles(svc *modelv1.Service) {
+	if svc.GetOneOff() != nil { // it keeps its versions, and cannot change
+		return
+	}
+	name := svc.GetSpec().GetName()
+	for _, f := range lookup.OutdatedFiles(e.snap, e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()) {
+		rotate := fmt.Sprintf("ctl %s rotate %s FILE", filespec.Noun(f.Current.GetKind()), f.Current.GetSpec().GetName())
+		command := rotate
+		if !slices.ContainsFunc(f.Flags, func(word string) bool { return !shell.IsVisible(word) }) {
+			words := []string{"ctl service update"}
+			for _, word := range f.Flags {
+				words = append(words, shell.Quote(word))
+			}
+			command = strings.Join(append(words, name), " ")
+		}
+		e.add(rankDegraded, fmt.Sprintf("%s: it uses an older version of %s", name, f.Object), command,
+			fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt())),
+			"if the data of the current version is wrong, replace it instead: "+rotate)
+	}
+}
