@@ -93,6 +93,8 @@ type Config struct {
 	// DataAddress returns the IPv4 address for the packets between hosts if that in Description is an IPv6
 	// address, and the zero address if there is none. May be nil.
 	DataAddress func() netip.Addr
+	// LogDiskFault returns why the logs of containers cannot be written, or nil. It must not block. May be nil.
+	LogDiskFault func() *modelv1.LogDiskFault
 	// StreamHandlers serve the streams that managers open to this node, by their kinds.
 	StreamHandlers map[dispatchv1.StreamKind]streams.Handler
 	// Relist is the period in which the agent compares the containers with the assigned
@@ -199,6 +201,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.streams.Run(ctx) })
 	g.Go(func() error { a.describe(ctx, c); return nil })
 	g.Go(func() error { a.watchRuntime(ctx, w); return nil })
+	g.Go(func() error { a.watchLogDisk(ctx); return nil })
 	if volumes := a.cfg.ClusterVolumes; volumes != nil {
 		g.Go(func() error { volumes.Run(ctx); return nil })
 	}

@@ -18,6 +18,7 @@ type conditions struct {
 	list    []*modelv1.NodeCondition
 	tasks   []*modelv1.UnresponsiveTask
 	peers   *dispatchv1.PeerReport
+	logDisk *modelv1.LogDiskFault
 	session *session.Client // nil while the agent does not run
 }
 
@@ -56,7 +57,7 @@ func (c *conditions) change(kind modelv1.NodeConditionType, next *modelv1.NodeCo
 // send passes the current state to the session, if there is one. The caller holds c.mu.
 func (c *conditions) send() {
 	if c.session != nil {
-		c.session.SetConditions(&dispatchv1.NodeConditions{Conditions: c.list, UnresponsiveTasks: c.tasks, Peers: c.peers})
+		c.session.SetConditions(&dispatchv1.NodeConditions{Conditions: c.list, UnresponsiveTasks: c.tasks, Peers: c.peers, LogDiskFault: c.logDisk})
 	}
 }
 

@@ -157,5 +157,5 @@ func (n *Node) anyRuntime(who ca.Identity) (runtime, error) {
 	if err != nil {
 		return nil, err
 	}
-	return n.newRuntime(who, network, output, guards, n.anyIdentities())
+	return n.newRuntime(who, network, unsupervisedOutput{output}, guards, n.anyIdentities())
 }

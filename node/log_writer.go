@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -15,9 +16,11 @@ import (
 	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/agent/streams"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/wait"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // containerOutput stores the output of this node's containers: pipes, and a process that writes
@@ -27,7 +30,7 @@ type containerOutput struct {
 	process *detached.Supervisor
 	// needed has capacity 1. It gets a value when the process has something to do.
 	needed chan struct{}
-	reader logs.Reader
+	reader *logs.Reader
 	log    *slog.Logger
 }
 
@@ -40,7 +43,7 @@ func (n *Node) newContainerOutput() (*containerOutput, error) {
 	if err != nil {
 		return nil, err
 	}
-	reader := logs.Reader{LogDir: n.logDir(), RunDir: pipes, RawDir: filepath.Join(n.cfg.StateDir, agentDir, "tasks")}
+	reader := &logs.Reader{LogDir: n.logDir(), RunDir: pipes, RawDir: filepath.Join(n.cfg.StateDir, agentDir, "tasks")}
 	c := &containerOutput{process: process, needed: make(chan struct{}, 1), reader: reader, log: n.cfg.Log}
 	c.Pipes = logs.NewPipes(logs.PipesConfig{RunDir: pipes, LogDir: n.logDir(), JournalSocket: logs.JournalSocket, Reload: c.reload, Log: n.cfg.Log})
 	return c, nil
@@ -54,7 +57,7 @@ func (c *containerOutput) reload() error {
 	return c.process.Reload()
 }
 
-// hasPipes reports whether there is a container whose output is not complete in its log.
+// hasPipes reports whether the process has work: output that is not complete in its log, a log to remove, or a fault to end.
 func (c *containerOutput) hasPipes() bool {
 	tasks, _ := os.ReadDir(c.reader.RunDir) // the first container creates the directory
 	return len(tasks) > 0
@@ -110,5 +113,22 @@ func (n *Node) removeOutput(ctx context.Context) error {
 	if err := c.process.Stop(ctx); err != nil {
 		return err
 	}
-	return os.RemoveAll(filepath.Join(n.cfg.RunDir, "logs"))
+	return errors.Join(c.FinishRemovals(), os.RemoveAll(filepath.Join(n.cfg.RunDir, "logs")))
+}
+
+// unsupervisedOutput is the output of a runtime that only removes containers, so no log writer may run.
+type unsupervisedOutput struct{ *containerOutput }
+
+// Remove removes the pipes and the log of a task.
+func (u unsupervisedOutput) Remove(task id.ID) error {
+	return errors.Join(u.containerOutput.Remove(task), u.FinishRemovals())
+}
+
+// fault returns why the log writer drops the output of containers, or nil.
+func (c *containerOutput) fault() *modelv1.LogDiskFault {
+	cause := logs.Fault(c.reader.RunDir)
+	if cause == modelv1.LogDiskFault_CAUSE_UNSPECIFIED {
+		return nil
+	}
+	return &modelv1.LogDiskFault{Cause: cause, Directory: c.reader.LogDir}
 }

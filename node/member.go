@@ -119,7 +119,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		return nil, errors.Join(err, mem.runtime.Close())
 	}
 	mem.agent, err = agent.New(agent.Config{
-		Runtime: mem.runtime, Guards: mem.guards, ClusterVolumes: mem.csi, StateDir: filepath.Join(n.cfg.StateDir, agentDir), KEK: n.keys.KEK(),
+		Runtime: mem.runtime, Guards: mem.guards, ClusterVolumes: mem.csi, LogDiskFault: mem.output.fault, StateDir: filepath.Join(n.cfg.StateDir, agentDir), KEK: n.keys.KEK(),
 		Node: mem.identity.Node, Cluster: mem.identity.Cluster, Hello: n.hello(), Dial: mem.dialSession, Managers: mem.firstManagers(), Named: me.Settings.GivenManagers.GetManagers(),
 		Description: &modelv1.NodeDescription{
 			Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel,

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"math"
 	"os"
+	"sync/atomic"
 
 	"github.com/skep-project/skep/internal/id"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -27,6 +28,8 @@ type cursor struct {
 	since, until int64
 	// after is the time of the last line that the reader has. 0: none.
 	after int64
+	// progress grows with each line that the cursor reads or skips.
+	progress *atomic.Uint64
 
 	file    *os.File // nil until the log exists
 	in      *bufio.Reader
@@ -38,6 +41,7 @@ type cursor struct {
 // Next implements Source.
 func (c *cursor) Next() (*localv1.LogLine, error) {
 	for {
+		c.progress.Add(1)
 		text, partial, err := c.readLine()
 		if errors.Is(err, io.EOF) || errors.Is(err, fs.ErrNotExist) {
 			return nil, nil
@@ -227,6 +231,7 @@ func (c *cursor) tailOffset(f *os.File, count uint64) (start int64, rest uint64,
 		if err != nil {
 			return 0, 0, err
 		}
+		c.progress.Add(1)
 		complete := c.raw
 		if !c.raw {
 			n, _ := f.ReadAt(prefix, begin) // a shorter line is at the end of the file

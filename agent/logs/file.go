@@ -5,14 +5,14 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
+	"path/filepath"
 	"strconv"
 )
 
 // A logFile is the newest file of a task's log.
 type logFile struct {
 	path     string
-	owner    string // directory that is removed before the log
-	maxSize  int64
+	owner    string // directory that is removed before the log; empty if there is none
 	maxFiles int
 	group    int // of the files; -1 for the writer's
 	file     *os.File
@@ -21,8 +21,7 @@ type logFile struct {
 // open opens the file, or creates it, and returns its size.
 func (f *logFile) open() (size int64, err error) {
 	if f.file == nil {
-		f.file, err = os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640) //nolint:gosec // for the group of log readers
-		if err != nil {
+		if f.file, err = f.create(); err != nil {
 			f.file = nil
 			return 0, err
 		}
@@ -38,16 +37,33 @@ func (f *logFile) open() (size int64, err error) {
 	return info.Size(), nil
 }
 
+// create opens the file for appending. It also creates the directory of the logs, which an administrator can delete.
+func (f *logFile) create() (*os.File, error) {
+	const flags, mode = os.O_WRONLY | os.O_CREATE | os.O_APPEND, 0o640
+	file, err := os.OpenFile(f.path, flags, mode) //nolint:gosec // for the group of log readers
+	if !errors.Is(err, fs.ErrNotExist) {
+		return file, err
+	}
+	if err := createDir(filepath.Dir(f.path), f.group); err != nil {
+		return nil, err
+	}
+	return os.OpenFile(f.path, flags, mode) //nolint:gosec // for the group of log readers
+}
+
 // errRemoved means that the agent has removed the task with its log.
 var errRemoved = errors.New("the task has been removed")
 
 // check sets the group of a new file. The agent may have removed the task with its log just before;
-// then check removes the file again.
+// then check removes the file again. A file with lines stays, because the owner is also gone if the
+// container has ended while the disk hung.
 func (f *logFile) check() error {
-	if _, err := os.Stat(f.owner); errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(errRemoved, os.Remove(f.path))
+	if _, err := os.Stat(f.owner); f.owner == "" || !errors.Is(err, fs.ErrNotExist) {
+		return ignoreForbidden(f.file.Chown(-1, f.group))
 	}
-	return ignoreForbidden(f.file.Chown(-1, f.group))
+	if info, err := f.file.Stat(); err != nil || info.Size() > 0 {
+		return errors.Join(errRemoved, err)
+	}
+	return errors.Join(errRemoved, os.Remove(f.path))
 }
 
 // append appends text, or nothing if it returns an error. size is that of the file without a part of

@@ -34,12 +34,13 @@ func TestMain(m *testing.M) {
 // A testNode has pipes, and a log writer in this process if the test starts one.
 type testNode struct {
 	testing.TB
-	dir    string
-	pipes  *Pipes
-	reload chan os.Signal
-	quiet  time.Duration // for the log writer; 0: the default
-	log    messages      // of the log writer in this process
-	pid    int           // of the log writer that writeInProcess has started
+	dir         string
+	pipes       *Pipes
+	reload      chan os.Signal
+	quiet       time.Duration // for the log writer; 0: the default
+	hang, check time.Duration // likewise
+	log         messages      // of the log writer in this process
+	pid         int           // of the log writer that writeInProcess has started
 }
 
 // messages collects the output of a logger.
@@ -84,7 +85,7 @@ func (n *testNode) logDir() string { return filepath.Join(n.dir, "logs") }
 func (n *testNode) journalSocket() string { return filepath.Join(n.dir, "journal") }
 
 func (n *testNode) writerConfig() WriterConfig {
-	return WriterConfig{RunDir: n.runDir(), LogDir: n.logDir(), JournalSocket: n.journalSocket(), quietTime: n.quiet, Log: slog.New(slog.NewTextHandler(io.MultiWriter(n.Output(), &n.log), nil))}
+	return WriterConfig{RunDir: n.runDir(), LogDir: n.logDir(), JournalSocket: n.journalSocket(), quietTime: n.quiet, hangTime: n.hang, checkInterval: n.check, Log: slog.New(slog.NewTextHandler(io.MultiWriter(n.Output(), &n.log), nil))}
 }
 
 // write runs a log writer until the test ends or stop is called.

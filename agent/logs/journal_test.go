@@ -166,7 +166,7 @@ func TestAFullJournalDoesNotDelayTheStart(t *testing.T) {
 	}
 	for range tasks {
 		c := n.start(Task{Journal: map[string]string{"A": "b"}})
-		w, err := openTask(filepath.Join(n.runDir(), c.task.ID.String()), n.writerConfig(), -1)
+		w, err := openTask(filepath.Join(n.runDir(), c.task.ID.String()), newKeeper(n.writerConfig(), -1))
 		if err != nil {
 			t.Fatal(err)
 		}

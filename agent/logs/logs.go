@@ -14,6 +14,8 @@
 //   - The times of a log's lines increase strictly, so a time is a position in the log.
 //   - A log takes at most MaxSize × MaxFiles, or one line in each file. A full disk stops no
 //     container: the writer counts the lines that it cannot write, and logs their number later.
+//   - A disk that hangs delays a container for a few seconds, and then counts as a full one, see [disk].
+//     The writer reports both to the daemon, see [Fault]. While a writer runs, only it changes that disk.
 package logs
 
 import (
@@ -76,18 +78,6 @@ func readTask(dir string) (Task, error) {
 		err = fmt.Errorf("%s has format %d, want %d", filepath.Join(dir, taskFile), t.Format, taskFormat)
 	}
 	return t, err
-}
-
-// removeLog removes all files of a task's log.
-func removeLog(dir string, task id.ID) error {
-	files, err := filepath.Glob(filepath.Join(dir, "*."+task.String()+".log*"))
-	errs := []error{err}
-	for _, f := range files {
-		if err := os.Remove(f); !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // FileSizes returns the size of each log file in a directory, in bytes, by task.

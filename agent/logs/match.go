@@ -34,7 +34,7 @@ func (m matches) Next() (*localv1.LogLine, error) {
 
 // seekMatches skips all but the last count lines that a Match selects. It reads the whole log for that.
 func (c *cursor) seekMatches(ctx context.Context, m logline.Match, count uint64) error {
-	scout := &cursor{task: c.task, path: c.path, since: c.since, until: c.until}
+	scout := &cursor{task: c.task, path: c.path, progress: c.progress, since: c.since, until: c.until}
 	defer scout.close()
 	var times []int64 // of the last matches
 	for {

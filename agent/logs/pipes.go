@@ -31,6 +31,8 @@ var streams = [2]string{"stdout", "stderr"}
 // would drop their content if a container ended while no writer runs.
 type Pipes struct {
 	cfg PipesConfig
+	// removing has the lane of FinishRemovals while no call uses it.
+	removing chan *lane
 
 	mu   sync.Mutex // guards open
 	open map[id.ID][]int
@@ -49,7 +51,9 @@ type PipesConfig struct {
 
 // NewPipes returns Pipes. Run keeps them open.
 func NewPipes(cfg PipesConfig) *Pipes {
-	return &Pipes{cfg: cfg, open: make(map[id.ID][]int)}
+	p := &Pipes{cfg: cfg, removing: make(chan *lane, 1), open: make(map[id.ID][]int)}
+	p.removing <- &lane{disk: newDisk(hangTime)}
+	return p
 }
 
 // Create creates the pipes of a task's container and returns their paths. It can be repeated.
@@ -111,11 +115,10 @@ func hasEnded(pipe int) bool {
 	return unix.Fstat(pipe, &info) == nil && info.Mode&0o777 == endedMode
 }
 
-// Remove removes the pipes and the log of a task. Its container must have ended.
+// Remove removes the pipes of a task, and asks the writer to remove the log. The task's container must have ended.
 func (p *Pipes) Remove(task id.ID) error {
 	p.release(task)
-	err := os.RemoveAll(p.dir(task))
-	return errors.Join(err, p.cfg.Reload(), removeLog(p.cfg.LogDir, task))
+	return errors.Join(os.RemoveAll(p.dir(task)), markLog(p.cfg.RunDir, task), p.cfg.Reload())
 }
 
 // Run keeps the pipes of all containers open until ctx ends, also those that an earlier agent has
@@ -142,6 +145,9 @@ func (p *Pipes) openExisting(ctx context.Context) {
 		p.cfg.Log.WarnContext(ctx, "looking for the output of containers failed", slog.Any("err", err))
 	}
 	for _, d := range dirs {
+		if !d.IsDir() { // see faultFile and removalSuffix
+			continue
+		}
 		task, err := id.Parse(d.Name())
 		if err == nil {
 			err = p.hold(task)

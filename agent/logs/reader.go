@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -32,11 +33,16 @@ type Reader struct {
 	// RawDir has a directory for each task, with the raw log "log" of a task that an agent of
 	// feature level 1 started.
 	RawDir string
+
+	hangTime time.Duration // 0: the constant
+	// abandoned counts the requests that wait for the disk although Read has returned.
+	abandoned atomic.Int32
 }
 
 // A reading is the answer to one request.
 type reading struct {
-	Reader
+	*Reader
+	progress *atomic.Uint64 // grows while the disk answers
 	req      *localv1.ReadLogsRequest
 	send     func(proto.Message) error
 	cursors  map[id.ID]*cursor
@@ -44,19 +50,19 @@ type reading struct {
 	size     int // of the text in response
 }
 
-// Read sends the lines that req requests, as [localv1.ReadLogsResponse] messages. It waits while send
-// does. With follow, it returns when ctx ends or no requested log can grow.
-func (r Reader) Read(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
-	rea := &reading{Reader: r, req: req, send: send, cursors: map[id.ID]*cursor{}, response: &localv1.ReadLogsResponse{}}
+// read is Read without a limit for the wait on the disk.
+func (r *Reader) read(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error, progress *atomic.Uint64) error {
+	rea := &reading{Reader: r, progress: progress, req: req, send: send, cursors: map[id.ID]*cursor{}, response: &localv1.ReadLogsResponse{}}
 	defer rea.close()
 	for _, p := range req.GetTasks() {
 		task, err := id.FromBytes(p.GetTask())
 		if err != nil {
 			return err
 		}
-		rea.cursors[task] = &cursor{task: task, after: p.GetAfter(), since: max(req.GetSince(), p.GetAfter()+1), until: req.GetUntil()}
+		rea.cursors[task] = &cursor{task: task, progress: progress, after: p.GetAfter(), since: max(req.GetSince(), p.GetAfter()+1), until: req.GetUntil()}
 	}
 	for first := true; ; first = false {
+		progress.Add(1)
 		if err := rea.findLogs(ctx, first); err != nil {
 			return err
 		}
@@ -104,7 +110,7 @@ func (r *reading) findLogs(ctx context.Context, first bool) error {
 		}
 		c := r.cursors[task]
 		if c == nil && slices.Contains(r.req.GetServices(), service) {
-			c = &cursor{task: task, since: r.req.GetSince(), until: r.req.GetUntil()}
+			c = &cursor{task: task, progress: r.progress, since: r.req.GetSince(), until: r.req.GetUntil()}
 			r.cursors[task] = c
 		} else if c == nil || c.path != "" {
 			continue

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,8 +32,8 @@ func (n *testNode) writeLog(path string, times ...int64) {
 	}
 }
 
-func (n *testNode) reader() Reader {
-	return Reader{LogDir: n.logDir(), RunDir: n.runDir(), RawDir: filepath.Join(n.dir, "tasks")}
+func (n *testNode) reader() *Reader {
+	return &Reader{LogDir: n.logDir(), RunDir: n.runDir(), RawDir: filepath.Join(n.dir, "tasks")}
 }
 
 // read returns the texts of the lines, joined with commas.
@@ -212,7 +213,7 @@ func TestFollowEndsWithTheLastTask(t *testing.T) {
 func TestRemovedPartOfALineIsNotRead(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t)
-	c := &cursor{task: id.New(), path: filepath.Join(n.logDir(), "log")}
+	c := &cursor{task: id.New(), progress: new(atomic.Uint64), path: filepath.Join(n.logDir(), "log")}
 	defer c.close()
 	expect := func(want string) {
 		t.Helper()

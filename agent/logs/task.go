@@ -9,12 +9,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/id"
 )
 
 // maxBatch limits the text of a batch. Short lines grow most, by their times.
@@ -35,16 +36,19 @@ var texts = sync.Pool{New: func() any { return new([]byte) }}
 
 // A taskWriter writes the output of one container to its log.
 type taskWriter struct {
+	task  id.ID
 	dir   string
 	log   *slog.Logger
 	state *state
 	pipes [2]*os.File
 	ended atomic.Int32 // streams that have ended
 	quiet time.Duration
+	// maxSize limits the size of a file of the log.
+	maxSize int64
 
 	mu      sync.Mutex // guards the header of state and the fields below
-	file    logFile
-	journal *journal // nil if it does not get the lines
+	file    *taskLog   // nil after handOver has given it away
+	journal *journal   // nil if it does not get the lines
 	stamps  stamper
 	text    []byte // of the batch that is being written
 	// unrotated is true if the last rotation failed.
@@ -52,22 +56,23 @@ type taskWriter struct {
 }
 
 // openTask opens the pipes and the state of a task.
-func openTask(dir string, cfg WriterConfig, group int) (*taskWriter, error) {
+func openTask(dir string, k *keeper) (*taskWriter, error) {
 	t, err := readTask(dir)
 	if err != nil {
 		return nil, err
 	}
-	w := &taskWriter{dir: dir, log: cfg.Log.With(slog.String("task", t.Name)), quiet: cmp.Or(cfg.quietTime, quietTime), file: logFile{
-		path: filepath.Join(cfg.LogDir, fileName(t.Name)), owner: dir, group: group, maxSize: t.MaxSize, maxFiles: t.MaxFiles,
+	if t.MaxSize <= 0 {
+		t.MaxSize = DefaultMaxSize
+	}
+	if t.MaxFiles <= 0 {
+		t.MaxFiles = DefaultMaxFiles
+	}
+	w := &taskWriter{task: t.ID, dir: dir, log: k.cfg.Log.With(slog.String("task", t.Name)), quiet: cmp.Or(k.cfg.quietTime, quietTime), maxSize: t.MaxSize}
+	w.file = &taskLog{lane: lane{disk: k.disk}, failures: &k.failures, file: logFile{
+		path: filepath.Join(k.cfg.LogDir, fileName(t.Name)), owner: dir, group: k.group, maxFiles: t.MaxFiles,
 	}}
 	if t.Journal != nil {
-		w.journal = newJournal(cfg.JournalSocket, t.Journal, w.log)
-	}
-	if w.file.maxSize <= 0 {
-		w.file.maxSize = DefaultMaxSize
-	}
-	if w.file.maxFiles <= 0 {
-		w.file.maxFiles = DefaultMaxFiles
+		w.journal = newJournal(k.cfg.JournalSocket, t.Journal, w.log)
 	}
 	if w.state, err = openState(filepath.Join(dir, "state")); err != nil {
 		return nil, err
@@ -89,9 +94,23 @@ func (w *taskWriter) close() {
 			_ = p.Close() // nothing was written
 		}
 	}
-	w.file.close()
+	if w.file != nil && w.file.lane.last != nil { // without an operation, the file is not open
+		w.file.close()
+	}
 	w.journal.close()
 	w.state.close()
+}
+
+// handOver gives the log of an ended container to the keeper if lines are missing at its end, or the disk hangs.
+func (w *taskWriter) handOver(k *keeper) {
+	h := w.state.load()
+	if h.dropped > 0 {
+		w.log.Warn("the last lines of a container could not be written", slog.Int64("lines", h.dropped))
+	}
+	if h.dropped > 0 || w.file.stale {
+		k.adopt(w.task, w.dir, &unfinishedLog{log: w.file, dropped: h.dropped, last: h.last})
+		w.file = nil
+	}
 }
 
 // recover completes the batch that a killed writer has begun.
@@ -102,7 +121,7 @@ func (w *taskWriter) recover() {
 			clear(w.state.buffer(i, 1-h.current[i]))
 		}
 	}
-	size, err := w.file.open()
+	size, err := w.file.size()
 	if err != nil {
 		size = h.size
 	}
@@ -284,7 +303,7 @@ func (w *taskWriter) writeLines(stream, used int, end bool) int {
 	}
 	for used > 0 {
 		input := w.buffer(stream)[:used]
-		length := batchLength(input, min(maxBatch, w.file.maxSize), end)
+		length := batchLength(input, min(maxBatch, w.maxSize), end)
 		if length == 0 {
 			break
 		}
@@ -319,23 +338,35 @@ func (w *taskWriter) writeBatch(stream, length, input int, end bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h := w.state.load()
+	w.resume(&h)
 	h.batch, h.length, h.input, h.end = int64(stream+1), int64(length), int64(input), 0
 	if end {
 		h.end = 1
 	}
 	h.at = max(time.Now().UnixNano(), h.last+1)
 	lines := w.format(&h)
-	if h.size > 0 && h.size+int64(len(w.text)) > w.file.maxSize {
+	if h.size > 0 && h.size+int64(len(w.text)) > w.maxSize {
 		err := w.file.rotate()
 		if err == nil {
 			h.size = 0
-		} else if !w.unrotated { // once, because each batch tries it
+		} else if !w.unrotated && !isHang(err) { // once, because each batch tries it
 			w.log.Warn("rotating a log failed, will retry", slog.Any("err", err))
 		}
-		w.unrotated = err != nil
+		w.unrotated = err != nil && !isHang(err)
 	}
 	w.state.store(h)
 	w.finishBatch(h, lines, 0)
+}
+
+// resume corrects the header after a hang has ended, because the operation that hung has changed the log since.
+func (w *taskWriter) resume(h *header) {
+	if !w.file.stale || w.file.lane.isBusy() {
+		return
+	}
+	h.dropped -= w.file.writtenLate()
+	if size, err := w.file.size(); err == nil {
+		h.size = size
+	}
 }
 
 // format formats the batch in h as the text to append to the log, and sets the time of its last
@@ -350,7 +381,7 @@ func (w *taskWriter) format(h *header) (lines int64) {
 		w.text = w.stamps.appendLine(w.text, l)
 	}
 	if h.dropped > 0 {
-		add(Line{Stderr: true, Text: []byte("skep: " + strconv.FormatInt(h.dropped, 10) + " lines are missing here, because they could not be written to the disk")})
+		add(missingLines(h.dropped))
 	}
 	for ; len(input) > 0; lines++ {
 		line, rest, complete := bytes.Cut(input, []byte{'\n'})
@@ -364,7 +395,8 @@ func (w *taskWriter) format(h *header) (lines int64) {
 // already. Then it removes the batch from the input. The caller holds w.mu or is the only user.
 func (w *taskWriter) finishBatch(h header, lines, written int64) {
 	written = min(written, int64(len(w.text)))
-	if err := w.file.append(w.text[written:], h.size); err == nil {
+	err := w.file.append(w.text[written:], h.size, h.dropped+lines)
+	if err == nil {
 		h.size += int64(len(w.text))
 		h.dropped = 0
 	} else {
@@ -381,7 +413,7 @@ func (w *taskWriter) finishBatch(h header, lines, written int64) {
 	h.batch = 0
 	w.state.store(h)
 	clear(from[:h.input])
-	if text := w.text; cap(text) <= keptText {
+	if text := w.text; cap(text) <= keptText && !errors.Is(err, errLate) {
 		texts.Put(&text)
 	}
 	w.text = nil

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,17 +29,19 @@ type WriterConfig struct {
 	JournalSocket string
 	Log           *slog.Logger
 
-	quietTime time.Duration // 0: the constant
+	quietTime, hangTime, checkInterval time.Duration // 0: the constant
 }
 
 // RunWriter writes the output of all containers to their logs until ctx ends. It looks for new
 // containers at each signal from reload. It calls ready when it reads the pipes of all that it has
 // found. It keeps the memory of its process small, so the process should do nothing else.
 func RunWriter(ctx context.Context, cfg WriterConfig, reload <-chan os.Signal, ready func()) error {
-	w := &writer{cfg: cfg, group: logGroup(), ended: make(chan string), tasks: map[string]context.CancelFunc{}}
+	cfg.Log = slog.New(boundedHandler{cfg.Log.Handler(), newDisk(ownLogTime)})
+	w := &writer{cfg: cfg, keeper: newKeeper(cfg, logGroup()), ended: make(chan string), tasks: map[string]context.CancelFunc{}}
 	ctx, stop := context.WithCancel(ctx)
 	defer w.running.Wait()
 	defer stop()
+	w.running.Go(func() { w.keeper.run(ctx) })
 	w.scan(ctx)
 	debug.SetGCPercent(gcPercent)
 	debug.FreeOSMemory() // what the packages of the program needed to start
@@ -63,9 +66,7 @@ func RunWriter(ctx context.Context, cfg WriterConfig, reload <-chan os.Signal, r
 // A writer writes the output of all containers.
 type writer struct {
 	cfg     WriterConfig
-	group   int  // of the logs; -1 for the writer's
-	ready   bool // the directory of the logs was prepared
-	warned  bool // the last attempt to prepare it failed
+	keeper  *keeper
 	running sync.WaitGroup
 	ended   chan string
 	tasks   map[string]context.CancelFunc // ends the writing, by the name of the directory
@@ -73,7 +74,6 @@ type writer struct {
 
 // scan starts to write the output of new tasks, and ends the writing for removed ones.
 func (w *writer) scan(ctx context.Context) {
-	w.prepareDir(ctx)
 	dirs, err := os.ReadDir(w.cfg.RunDir)
 	if err != nil {
 		w.cfg.Log.ErrorContext(ctx, "looking for new containers failed, will retry", slog.Any("err", err))
@@ -82,6 +82,9 @@ func (w *writer) scan(ctx context.Context) {
 	found := map[string]bool{}
 	for _, d := range dirs {
 		name := d.Name()
+		if strings.HasSuffix(name, removalSuffix) {
+			w.keeper.notifyRemovals()
+		}
 		if _, err := id.Parse(name); err != nil {
 			continue
 		}
@@ -96,23 +99,10 @@ func (w *writer) scan(ctx context.Context) {
 	}
 }
 
-// prepareDir creates the directory of the logs, also after it was deleted. The writer goes on without
-// it and counts the missing lines, because a container stops if its output is not read.
-func (w *writer) prepareDir(ctx context.Context) {
-	if _, err := os.Stat(w.cfg.LogDir); err == nil && w.ready {
-		return
-	}
-	err := createDir(w.cfg.LogDir, w.group)
-	if err != nil && !w.warned {
-		w.cfg.Log.ErrorContext(ctx, "preparing the directory of the logs failed, will retry", slog.Any("err", err))
-	}
-	w.ready, w.warned = err == nil, err != nil
-}
-
 // start writes the output of a task in the background.
 func (w *writer) start(ctx context.Context, name string) {
 	dir := filepath.Join(w.cfg.RunDir, name)
-	t, err := openTask(dir, w.cfg, w.group)
+	t, err := openTask(dir, w.keeper)
 	if errors.Is(err, os.ErrNotExist) {
 		return // the agent is creating or removing it
 	}
@@ -124,6 +114,9 @@ func (w *writer) start(ctx context.Context, name string) {
 	w.tasks[name] = stop
 	w.running.Go(func() {
 		complete := t.run(writing)
+		if complete {
+			t.handOver(w.keeper)
+		}
 		t.close()
 		if complete {
 			if err := os.RemoveAll(dir); err != nil {

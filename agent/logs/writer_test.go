@@ -85,9 +85,7 @@ func TestLogIsRotated(t *testing.T) {
 	if err := n.pipes.Remove(c.task.ID); err != nil {
 		t.Error(err)
 	}
-	if left, _ := os.ReadDir(n.logDir()); len(left) != 0 {
-		t.Errorf("files after the removal of the task: %v", left)
-	}
+	n.until("no file of the task is left", func() bool { return n.isEmpty(n.logDir()) && n.isEmpty(n.runDir()) })
 }
 
 func TestAFailedRotationIsLoggedOnce(t *testing.T) {
@@ -238,7 +236,7 @@ func TestInterruptedBatchIsCompleted(t *testing.T) {
 	size := 2*prefixLen + len("one\ntwo\n")
 	for written := 0; written <= size; written += 7 {
 		c := n.start(Task{})
-		w, err := openTask(filepath.Join(n.runDir(), c.task.ID.String()), n.writerConfig(), -1)
+		w, err := openTask(filepath.Join(n.runDir(), c.task.ID.String()), newKeeper(n.writerConfig(), -1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -307,6 +305,7 @@ func TestFullDiskStopsNoContainerAndTheMissingLinesAreCounted(t *testing.T) {
 	if err := os.WriteFile(other, make([]byte, 60<<10), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	n.check = 10 * time.Millisecond
 	n.write()
 	c := n.start(Task{})
 	c.print(c.stdout, "before\n")
@@ -314,6 +313,7 @@ func TestFullDiskStopsNoContainerAndTheMissingLinesAreCounted(t *testing.T) {
 	// The pipe and the buffer hold less, so the writer has to drop lines.
 	line := strings.Repeat("z", 99) + "\n"
 	c.print(c.stdout, strings.Repeat(line, 30_000))
+	n.awaitFault(fullDisk)
 	if err := os.Remove(other); err != nil {
 		t.Fatal(err)
 	}
@@ -333,6 +333,10 @@ func TestFullDiskStopsNoContainerAndTheMissingLinesAreCounted(t *testing.T) {
 	if missing == 0 || missing+written < 30_000 || missing+written > 31_000 {
 		t.Errorf("%d lines are missing and %d were written, want 30000 together", missing, written)
 	}
+	if err := n.pipes.Remove(c.task.ID); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitFault(noFault)
 }
 
 // TestMissingDirectoryStopsNoContainer puts a file in the place of the directory of the logs.

@@ -30,6 +30,7 @@ var table = slices.Concat(
 	networkRows,
 	dataPathRows,
 	managerRows,
+	logDiskRows,
 	upkeepRows,
 )
 

@@ -147,7 +147,9 @@ func (s *session) allConditions() *dispatchv1.NodeConditions {
 		all = append(all, &modelv1.NodeCondition{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND, Message: behindMessage})
 		sortConditions(all)
 	}
-	return &dispatchv1.NodeConditions{Conditions: all, UnresponsiveTasks: s.conditions.GetUnresponsiveTasks(), Peers: s.conditions.GetPeers()}
+	return &dispatchv1.NodeConditions{
+		Conditions: all, UnresponsiveTasks: s.conditions.GetUnresponsiveTasks(), Peers: s.conditions.GetPeers(), LogDiskFault: s.conditions.GetLogDiskFault(),
+	}
 }
 
 // setConditions records the conditions that sess's agent reported.

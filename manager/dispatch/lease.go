@@ -477,7 +477,7 @@ func lossMessage(s *modelv1.NodeStatus, now time.Time) string {
 func cloneStatus(s *modelv1.NodeStatus) *modelv1.NodeStatus {
 	return &modelv1.NodeStatus{
 		State: s.GetState(), Message: s.GetMessage(), LostSince: s.GetLostSince(),
-		Boot: s.GetBoot(), Session: s.GetSession(),
+		Boot: s.GetBoot(), Session: s.GetSession(), LogDiskFault: s.GetLogDiskFault(),
 		ObservedAddress: s.GetObservedAddress(), Farewell: s.GetFarewell(), RebootedAt: s.GetRebootedAt(),
 		Shown:      s.GetShown(),
 		ClockAhead: s.GetClockAhead(), ClockBy: s.GetClockBy(), TwinBoot: s.GetTwinBoot(), TwinAddress: s.GetTwinAddress(),

@@ -83,6 +83,7 @@ func sanitizeConditions(c *dispatchv1.NodeConditions) *dispatchv1.NodeConditions
 		out.Conditions = append(out.Conditions, &modelv1.NodeCondition{Type: kind, Message: rpc.OneLine(one.GetMessage(), maxReason)})
 	}
 	sortConditions(out.GetConditions())
+	out.LogDiskFault = sanitizeLogDiskFault(c.GetLogDiskFault())
 	return out
 }
 

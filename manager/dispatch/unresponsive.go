@@ -47,6 +47,7 @@ func (l *leases) applyHealth(snap *store.Snapshot, node id.ID, now time.Time) {
 		return
 	}
 	l.report(ls, ls.health.GetConditions(), now)
+	l.applyLogDiskFault(snap, ls, now)
 	var tasks []*modelv1.UnresponsiveTask
 	for _, u := range ls.health.GetUnresponsiveTasks() {
 		x, _ := id.FromBytes(u.GetTask()) // a zero id matches no task

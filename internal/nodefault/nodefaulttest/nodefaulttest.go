@@ -61,8 +61,18 @@ var examples = map[nodefault.Code]edit{
 	nodefault.StateDiffers:    func(v *controlv1.NodeView, now time.Time) { promote(v).StateDiffersSince = now.UnixNano() },
 	nodefault.JoiningManagers: func(v *controlv1.NodeView, _ time.Time) { v.Node.Spec.Role = modelv1.Role_ROLE_MANAGER },
 
+	nodefault.LogDiskHung:    logDisk(modelv1.LogDiskFault_CAUSE_HUNG),
+	nodefault.LogDiskFull:    logDisk(modelv1.LogDiskFault_CAUSE_FULL),
+	nodefault.LogDiskFailing: logDisk(modelv1.LogDiskFault_CAUSE_FAILING),
+
 	nodefault.WrongClock:   func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.ClockAhead = -int64(time.Hour) },
 	nodefault.OlderVersion: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.FeatureLevel = featurelevel.First },
+}
+
+func logDisk(cause modelv1.LogDiskFault_Cause) edit {
+	return func(v *controlv1.NodeView, now time.Time) {
+		v.Node.Status.LogDiskFault = &modelv1.LogDiskFault{Cause: cause, Directory: "/var/log/skep", Since: now.Add(-time.Minute).UnixNano()}
+	}
 }
 
 // Healthy returns a worker without a fault.
