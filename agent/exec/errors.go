@@ -18,10 +18,10 @@ var (
 	// ErrNoConnection means that a running container has not accepted a connection.
 	ErrNoConnection = errors.New("no connection")
 
-	// ErrOrphaned means that a task of a restored state has no container that it could continue. It
-	// must not start one, because its addresses may be in use. The task ends in ORPHANED, so that it
-	// gets a successor under every restart policy.
-	ErrOrphaned = errors.New("task: its container did not exist any more when the swarm was restored")
+	// ErrOrphaned means that a task has no container that it could continue. It must not start one, because it has
+	// already run or its addresses may be in use. The task ends in ORPHANED, so that it gets a successor under every
+	// restart policy.
+	ErrOrphaned = errors.New("task: its container did not exist any more when the swarm or the node's disk was restored")
 
 	// ErrRegistryUnreachable matches a rejection whose registry has said nothing about the image.
 	ErrRegistryUnreachable = errors.New("the registry does not answer")

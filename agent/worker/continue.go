@@ -9,7 +9,7 @@ import (
 )
 
 // continuing is the controller of a task that may become one that only continues its container, because the managers
-// have restored an earlier state (see Assignment in dispatch.proto). Such a task never starts a container.
+// or this node have returned to an earlier state (see Assignment in dispatch.proto). Such a task never starts a container.
 type continuing struct {
 	exec.Controller
 	only func() bool // reports whether the task only continues

@@ -38,3 +38,15 @@ func TestAfterARestoreATaskStartsNoNewContainer(t *testing.T) {
 		f.wantLast("whose container runs, after a crash of the agent", runs, taskstate.Running)
 	})
 }
+
+// TestATaskThatWaitsForItsSecretEndsIfItHasAlreadyRun uses a journal from before the start of the task.
+func TestATaskThatWaitsForItsSecretEndsIfItHasAlreadyRun(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		task, secret := id.New(), id.New()
+		f.apply(withSecret(f.complete(5, f.put(task, 4, taskstate.Running)), secret, ""))
+		ran := f.put(task, 4, taskstate.Running)
+		ran.OnlyContinue = true
+		f.apply(withSecret(f.complete(9, ran), secret, ""))
+		f.wantLast("that the managers have as running", task, taskstate.Orphaned)
+	})
+}

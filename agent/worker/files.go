@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
@@ -18,7 +19,7 @@ import (
 // guards the fields.
 type files struct {
 	data map[id.ID]sealed.Secret
-	// arrived is closed and replaced when a manager has sent data.
+	// arrived is closed and replaced when a manager has sent data or assignments.
 	arrived chan struct{}
 }
 
@@ -91,7 +92,7 @@ func (w *Worker) applyFiles(c *change) {
 			}
 		}
 	}
-	if len(c.files) == 0 {
+	if len(c.files) == 0 && len(c.put) == 0 {
 		return
 	}
 	for x, data := range c.files {
@@ -118,10 +119,15 @@ func (w *Worker) neededFiles() map[id.ID]bool {
 	return needed
 }
 
+// fileReader returns readFile for one task.
+func (w *Worker) fileReader(t id.ID) func(context.Context, id.ID) (sealed.Secret, error) {
+	return func(ctx context.Context, x id.ID) (sealed.Secret, error) { return w.readFile(ctx, t, x) }
+}
+
 // readFile returns the data of a secret or config for a container that starts. After a restart of
 // the daemon it waits until a manager has sent the data. It returns [taskstate.ErrRejected] if the
-// managers do not have the data any more.
-func (w *Worker) readFile(ctx context.Context, x id.ID) (sealed.Secret, error) {
+// managers do not have the data any more, and [exec.ErrOrphaned] if they do not send it because task t must not start.
+func (w *Worker) readFile(ctx context.Context, t, x id.ID) (sealed.Secret, error) {
 	for waited := false; ; waited = true {
 		w.mu.Lock()
 		data, sent := w.files.data[x]
@@ -132,6 +138,8 @@ func (w *Worker) readFile(ctx context.Context, x id.ID) (sealed.Secret, error) {
 			return data, taskstate.Reject(errors.New("it was removed from the swarm"))
 		case sent:
 			return data, nil
+		case w.onlyContinues(t):
+			return data, exec.ErrOrphaned
 		}
 		if !waited {
 			w.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "a task needs a secret or config to start, waiting for a manager to send it", slog.String("id", x.String()))

@@ -365,7 +365,7 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		Slot: a.assignment.GetSlot(), Revision: a.assignment.GetRevision(), CreatedIndex: a.assignment.GetCreatedIndex(),
 		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(), OneOff: a.template.GetOneOff(),
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
-		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
+		Pins: pinsOf(a.assignment), ReadFile: w.fileReader(t), Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
 		Assigned:     w.assignedSpec, ClusterVolumes: clusterVolumesOf(a.assignment),
 	}

@@ -132,7 +132,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 	}
 	a.Put = append(a.Put, &dispatchv1.Assignment{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
-		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: snap.OnlyContinues(t),
+		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: onlyContinues(snap, t),
 		StopGrace: longerStopGrace(snap, t), ClusterVolumes: assignedClusterVolumes(snap, t), MustBeReachable: snap.MustBeReachable(t),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
@@ -167,6 +167,12 @@ func assignedVolumes(snap *store.Snapshot, t *store.Task) (out []*dispatchv1.Ass
 // templateOf returns the key of a task's template.
 func templateOf(t *store.Task) objectKey {
 	return objectKey{kind: dispatchv1.ObjectKind_OBJECT_KIND_TEMPLATE, id: t.Service, number: t.Revision}
+}
+
+// onlyContinues reports whether the agent must not start a container for a task. If the task has run, its container is
+// missing only because the node's disk has returned to an earlier state, and the task needs a successor.
+func onlyContinues(snap *store.Snapshot, t *store.Task) bool {
+	return t.Observed == taskstate.Running || snap.OnlyContinues(t)
 }
 
 // canStart reports whether the container of a task may still have to start.

@@ -210,7 +210,7 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 		}
 		return only
 	}
-	if got, want := sent(), map[byte]bool{10: false, 11: false, 13: false}; !maps.Equal(got, want) {
+	if got, want := sent(), map[byte]bool{10: false, 11: false, 13: true}; !maps.Equal(got, want) {
 		t.Errorf("before the restore, the tasks that only continue are %v, want %v", got, want)
 	}
 	c := proto.CloneOf(r.Snapshot().Cluster())
