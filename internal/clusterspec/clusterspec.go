@@ -21,6 +21,9 @@ const (
 // RestartLease is the lease of a node whose daemon has announced a restart, if that of the cluster is shorter.
 const RestartLease = time.Minute
 
+// CloneWait is how long a machine must be silent until its known clone takes its place. It is longer than a restart of a host.
+const CloneWait = 5 * time.Minute
+
 // These are the minimum values of settings. Managers and ctl refuse smaller ones.
 const (
 	MinHeartbeat = 100 * time.Millisecond

@@ -235,6 +235,7 @@ func (p *peer) run(ctx context.Context, h consensus.Handler) {
 			return
 		}
 		h.ReportUnreachable(p.id)
+		p.t.returnToRecord(p)
 		if wasUp {
 			delay, logged = retryMin, loggedErrors{}
 			probe.Go(func() {
@@ -377,7 +378,11 @@ func (p *peer) exchangeHello(s grpc.BidiStreamingClient[raftv1.StreamRequest, ra
 	if err != nil {
 		return fmt.Errorf("wait for hello: %w", err)
 	}
-	return p.t.checkHello(p.id, answer.GetHello())
+	if err := p.t.checkHello(p.id, answer.GetHello()); err != nil {
+		return err
+	}
+	p.t.setAnswering(p, answer.GetHello().GetBoot())
+	return nil
 }
 
 // runSnapshots sends snapshots to the peer, one at a time.

@@ -47,7 +47,7 @@ func (s *server) Stream(stream grpc.BidiStreamingServer[raftv1.StreamRequest, ra
 	if err != nil {
 		return err
 	}
-	from := in.GetFrom()
+	from, boot := in.GetFrom(), in.GetHello().GetBoot()
 	if err := s.checkStream(ctx, from, in); err != nil {
 		return err
 	}
@@ -55,6 +55,9 @@ func (s *server) Stream(stream grpc.BidiStreamingServer[raftv1.StreamRequest, ra
 	// may need a quorum, which may need answers to this peer. So answer at the address
 	// that the peer sent.
 	if _, _, err := net.SplitHostPort(in.GetAddress()); err == nil {
+		if err := s.t.admit(ctx, from, boot, in.GetAddress()); err != nil {
+			return err
+		}
 		defer s.t.setStreamAddress(from, in.GetAddress())()
 	}
 	s.t.peerConnected(from)
@@ -72,6 +75,9 @@ func (s *server) Stream(stream grpc.BidiStreamingServer[raftv1.StreamRequest, ra
 			return err
 		}
 		if h, err = s.handler(); err != nil {
+			return err
+		}
+		if err := s.t.checkMachine(from, boot); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,8 @@
 // Config.Check), or choose the addresses of members (SetPeer does).
 //
 // Invariant: a message reaches only the member that it names as receiver, from the member
-// that it names as sender, or it is lost. Every queue is bounded.
+// that it names as sender, or it is lost. Only one machine at a time sends as a member, and
+// the machine at the recorded address comes first. Every queue is bounded.
 package wire
 
 import (
@@ -77,8 +78,9 @@ type Transport struct {
 	records         map[uint64]string         // addresses set by SetPeer
 	streamAddresses map[uint64]*streamAddress // addresses that peers sent on their open streams
 	silent          map[uint64][]uint64       // Config.Silent of each peer, from its last frame
-	handler         consensus.Handler         // nil unless Run is running
-	start           func(*peer)               // starts a peer's goroutines; nil unless Run is running
+	machines        map[uint64]machines
+	handler         consensus.Handler // nil unless Run is running
+	start           func(*peer)       // starts a peer's goroutines; nil unless Run is running
 }
 
 var _ consensus.Transport = (*Transport)(nil)
@@ -94,7 +96,10 @@ func New(cfg Config) *Transport {
 	if cfg.Silent == nil {
 		cfg.Silent = func() []uint64 { return nil }
 	}
-	return &Transport{cfg: cfg, peers: map[uint64]*peer{}, records: map[uint64]string{}, streamAddresses: map[uint64]*streamAddress{}, silent: map[uint64][]uint64{}}
+	return &Transport{
+		cfg: cfg, peers: map[uint64]*peer{}, records: map[uint64]string{}, streamAddresses: map[uint64]*streamAddress{},
+		silent: map[uint64][]uint64{}, machines: map[uint64]machines{},
+	}
 }
 
 // Run connects to the peers and passes received messages to h until ctx ends. All of its
@@ -141,7 +146,7 @@ func (t *Transport) SetPeer(raftID uint64, address string) {
 type streamAddress struct{ address string }
 
 // setStreamAddress uses the address that a member sent, until the returned function is called. After
-// that the address in the record applies again, if the member is not connected. A member without a
+// that the address in the record applies again, as soon as the member is not connected. A member without a
 // record is then forgotten: it may never get one, and it sends its address with its next stream.
 func (t *Transport) setStreamAddress(raftID uint64, address string) (forget func()) {
 	t.mu.Lock()
@@ -165,6 +170,15 @@ func (t *Transport) setStreamAddress(raftID uint64, address string) (forget func
 		case !p.isUp():
 			t.setAddress(raftID, record)
 		}
+	}
+}
+
+// returnToRecord replaces p, whose stream has failed, if its address is from a stream that has ended.
+func (t *Transport) returnToRecord(p *peer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if record := t.records[p.id]; record != "" && t.peers[p.id] == p && t.streamAddresses[p.id] == nil {
+		t.setAddress(p.id, record)
 	}
 }
 
@@ -202,6 +216,7 @@ func (t *Transport) RemovePeer(raftID uint64) {
 	delete(t.records, raftID)
 	delete(t.silent, raftID)
 	delete(t.streamAddresses, raftID)
+	delete(t.machines, raftID)
 	if p := t.peers[raftID]; p != nil {
 		p.leave()
 		delete(t.peers, raftID)
