@@ -46,10 +46,10 @@ var identityRows = []*Row{
 	{
 		Code: Cloned, Severity: Critical, Name: "cloned", whileDown: true,
 		Meaning: "Two machines use the identity of the node, for example a virtual machine and its copy.",
-		Effect:  NoNewTasks, Refusal: Refusal{"is cloned", "are cloned"},
 		applies: func(in Input) bool { return len(in.status().GetTwinBoot()) > 0 },
 		describe: func(in Input) Details {
-			return inInspect(in, "it gets no new tasks, because another machine uses its identity", "the other machine has connected from "+in.status().GetTwinAddress())
+			return inInspect(in, "another machine uses its identity, and is refused as a clone", "the clone has connected from "+in.status().GetTwinAddress(),
+				`shut the clone down, or run "ctl swarm leave --force" on the clone`)
 		},
 	},
 }

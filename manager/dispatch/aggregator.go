@@ -319,6 +319,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 	if l.GetClockAhead() != 0 { // convert the difference to this manager's clock
 		r.clockAhead, r.clockBy = time.Duration(l.GetClockAhead())+c.offset, agg.cfg.Self
 	}
+	agg.describeClaim(node, l, &r)
 	newest := agg.leases.handle(r, now)
 	if r.ended && r.farewell != 0 { // also if there is a newer session
 		a := committedAnnouncement{conn: c, node: node, session: r.session}

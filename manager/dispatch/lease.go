@@ -3,11 +3,8 @@ package dispatch
 import (
 	"bytes"
 	"cmp"
-	"encoding/hex"
 	"fmt"
 	"math"
-	"net"
-	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
@@ -45,6 +42,14 @@ type livenessReport struct {
 	clockBy    id.ID
 	// applied is the index up to which the agent has applied everything; 0 if it is not known.
 	applied uint64
+
+	// The following fields are set only for a claim, see identity.go.
+	description *modelv1.NodeDescription
+	conditions  *dispatchv1.NodeConditions
+	// otherAddress means that the machine advertises another address than the holder.
+	otherAddress bool
+	// fromLeader means that this leader runs on the machine.
+	fromLeader bool
 }
 
 // announced returns the announcement of a node whose session is open.
@@ -78,12 +83,10 @@ type lease struct {
 	allowedTicks  int
 	// aliveUntil is the tick before which the node is not Down, see handleOlder.
 	aliveUntil int
-	// formerBoots has the node's earlier boots, newest last. A kernel never uses a boot id
-	// again.
-	formerBoots []boot
-	// lastAlternation is the tick at which two machines with this node's identity last alternated.
-	// It is valid while the status names the other machine.
-	lastAlternation int
+	// claimants are the other machines that have asked for the identity of the node, oldest first.
+	claimants []*claimant
+	// lastCloneClaim is the tick of the last message of the clone that the status names.
+	lastCloneClaim int
 	// clocks has the clock differences of the last heartbeats, clockCount the number of
 	// heartbeats.
 	clocks     [maxClocks]time.Duration
@@ -108,12 +111,6 @@ type lease struct {
 
 // never is the tick of an event that has not happened.
 const never = -1
-
-// A boot identifies a machine by the boot id of its kernel and its address.
-type boot struct {
-	id      []byte
-	address string
-}
 
 // leases decides which nodes are alive. It has no clock and counts only calls of tick. So
 // a leader that was paused does not find all leases expired.
@@ -162,7 +159,7 @@ func (l *leases) add(node id.ID, status *modelv1.NodeStatus) {
 	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
 		allowed = max(l.leaseTicks, l.graceTicks)
 	}
-	ls := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: allowed, lastAlternation: l.tickCount, openedSince: never}
+	ls := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: allowed, lastCloneClaim: l.tickCount, openedSince: never}
 	l.nodes[node] = ls
 	l.scheduleCheck(ls)
 }
@@ -212,7 +209,7 @@ func (l *leases) trackOpening(ls *lease, r livenessReport) {
 }
 
 // handle handles a message about a session. It returns false
-// if the node has no record or the session is not its newest.
+// if the node has no record, the session is not its newest, or another machine keeps its identity.
 func (l *leases) handle(r livenessReport, now time.Time) bool {
 	ls, ok := l.nodes[r.node]
 	if !ok || (r.session == ls.endedSession && r.session != 0 && bytes.Equal(r.boot, ls.status.GetBoot())) {
@@ -222,6 +219,13 @@ func (l *leases) handle(r livenessReport, now time.Time) bool {
 		l.handleOlder(ls, r)
 		return false
 	}
+	if isClaim(ls.status, r.boot) {
+		if l.holderAnswers(ls, r) {
+			l.refuseClaim(ls, r)
+			return false
+		}
+		ls.openedSince = never // the new boot cannot send heartbeats before its opening counts
+	}
 	if r.ended {
 		l.endSession(ls, r, now)
 		return true
@@ -229,22 +233,19 @@ func (l *leases) handle(r livenessReport, now time.Time) bool {
 	if l.trackOpening(ls, r); l.stalled(ls) {
 		return true
 	}
+	l.forgetClone(ls, r)
 	s := ls.status
 	fresh := !bytes.Equal(s.GetBoot(), r.boot) || s.GetSession() != r.session ||
 		s.GetState() != modelv1.NodeState_NODE_STATE_READY || s.GetObservedAddress() != r.address || s.GetShown() != r.certGeneration ||
 		s.GetFarewell() != r.announced()
 	if fresh {
-		rebooted := l.recordBoot(ls, r.boot, now)
-		other := ls.otherMachine(r.boot, l.tickCount)
-		s = cloneStatus(ls.status)
-		s.State, s.LostSince = modelv1.NodeState_NODE_STATE_READY, 0
-		s.Message = cmp.Or(cloneWarning(boot{r.boot, r.address}, other), r.announcement())
-		s.Farewell, s.Boot, s.Session, s.ObservedAddress = r.announced(), r.boot, r.session, r.address
-		s.RebootedAt, s.Shown, s.TwinBoot, s.TwinAddress = rebooted, r.certGeneration, other.id, other.address
-		l.set(ls, s)
-	} else if len(s.GetTwinBoot()) > 0 && l.tickCount-ls.lastAlternation > cloneTicks {
 		s = cloneStatus(s)
-		s.Message, s.TwinBoot, s.TwinAddress = "", nil, ""
+		if isClaim(s, r.boot) {
+			s.RebootedAt = now.UnixNano()
+		}
+		s.State, s.LostSince, s.Shown = modelv1.NodeState_NODE_STATE_READY, 0, r.certGeneration
+		s.Farewell, s.Boot, s.Session, s.ObservedAddress = r.announced(), r.boot, r.session, r.address
+		s.Message = cmp.Or(r.announcement(), cloneWarning(s))
 		l.set(ls, s)
 	}
 	l.updateClock(ls, r)
@@ -282,73 +283,6 @@ func (l *leases) updateClock(ls *lease, r livenessReport) {
 	}
 	l.set(ls, s)
 }
-
-// maxFormer is the number of earlier boots that are kept for a node. cloneTicks is how
-// long only one of two machines must send messages until the other one counts as gone.
-const maxFormer = 8
-
-var cloneTicks = ticks(10 * time.Minute)
-
-// recordBoot records the boot id of a new session, and returns since when the node has it. If
-// an earlier boot id returns, two machines have the same identity, so one is a clone.
-func (l *leases) recordBoot(ls *lease, now []byte, at time.Time) (since int64) {
-	was := ls.status.GetBoot()
-	if len(was) == 0 || bytes.Equal(was, now) {
-		return ls.status.GetRebootedAt()
-	}
-	back := slices.ContainsFunc(ls.formerBoots, func(b boot) bool { return bytes.Equal(b.id, now) })
-	if back || bytes.Equal(now, ls.status.GetTwinBoot()) {
-		ls.lastAlternation = l.tickCount
-		ls.status = cloneStatus(ls.status)
-		ls.status.TwinBoot = now // either of the two
-	}
-	ls.formerBoots = slices.DeleteFunc(ls.formerBoots, func(b boot) bool { return bytes.Equal(b.id, was) })
-	ls.formerBoots = append(ls.formerBoots, boot{was, ls.status.GetObservedAddress()})
-	ls.formerBoots = ls.formerBoots[max(0, len(ls.formerBoots)-maxFormer):]
-	return at.UnixNano()
-}
-
-// otherMachine returns the machine that alternates with the one of boot now. It returns the zero
-// value if there is none, or if the last change was too long ago.
-func (l *lease) otherMachine(now []byte, lived int) boot {
-	if len(l.status.GetTwinBoot()) == 0 || lived-l.lastAlternation > cloneTicks {
-		return boot{}
-	}
-	for _, b := range slices.Backward(l.formerBoots) {
-		if !bytes.Equal(b.id, now) {
-			return b
-		}
-	}
-	if b := l.status; !bytes.Equal(b.GetTwinBoot(), now) { // as the previous leader recorded it
-		return boot{b.GetTwinBoot(), b.GetTwinAddress()}
-	}
-	return boot{l.status.GetBoot(), l.status.GetObservedAddress()}
-}
-
-// cloneWarning returns the message for a node that seems to be cloned. It is the same for
-// either order of the two machines.
-func cloneWarning(a, b boot) string {
-	if len(b.id) == 0 {
-		return ""
-	}
-	if bytes.Compare(a.id, b.id) > 0 {
-		a, b = b, a
-	}
-	return fmt.Sprintf("two machines use this node's identity: %s and %s; one is a clone of the other. The node gets no new tasks "+
-		"until only one of them has sent heartbeats for 10 minutes: shut the clone down, or revoke both with \"ctl node update --revoke\" and accept one", a, b)
-}
-
-// String describes a machine in a message.
-func (b boot) String() string {
-	host, _, err := net.SplitHostPort(b.address)
-	if err != nil {
-		host = b.address
-	}
-	return fmt.Sprintf("the machine at %s (boot %.8s)", host, bootText(b.id))
-}
-
-// bootText returns a boot id in hex, as the kernel shows it.
-func bootText(id []byte) string { return hex.EncodeToString(id) }
 
 // endSession handles the end of the newest session. The node becomes Unknown at once and keeps
 // its lease, unless the agent announced something else.

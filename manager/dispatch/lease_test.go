@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -208,6 +207,7 @@ func TestTheEndOfAnOlderSessionIsIgnored(t *testing.T) {
 	if l.handle(end, epoch) || l.stateOf(1) != ready {
 		t.Errorf("the end of an older session made the node %v, want READY", l.stateOf(1))
 	}
+	l.tickN(l.leaseTicks/2+1, epoch)
 	reborn := heartbeatOf(1, 1)
 	reborn.boot = []byte("boot-2")
 	if !l.handle(reborn, epoch) {
@@ -225,6 +225,7 @@ func TestAHostsRebootIsRemembered(t *testing.T) {
 	if at() != 0 {
 		t.Errorf("reboot time after the first heartbeat = %d, want 0", at())
 	}
+	l.tickN(l.leaseTicks/2+1, epoch)
 	again := heartbeatOf(1, 2)
 	again.boot = []byte("boot-2")
 	l.handle(again, epoch)
@@ -240,85 +241,6 @@ func TestAHostsRebootIsRemembered(t *testing.T) {
 	}
 }
 
-func TestAMachineThatComesBackAfterItsRebootIsAClone(t *testing.T) {
-	t.Parallel()
-	l := leasesOf(1)
-	from := func(boot string, session uint64) string {
-		r := heartbeatOf(1, session)
-		r.boot = []byte(boot)
-		l.handle(r, epoch)
-		return l.nodes[nodeN(1)].status.GetMessage()
-	}
-	from("boot-1", 1)
-	if message := from("boot-2", 2); message != "" {
-		t.Errorf("message after a reboot = %q, want none", message)
-	}
-	message := from("boot-1", 3)
-	if !strings.Contains(message, "clone") {
-		t.Errorf("message after an old boot id returned = %q, want a clone warning", message)
-	}
-	if again := from("boot-2", 4); again != message {
-		t.Errorf("message after a heartbeat of the other machine = %q, want the same", again)
-	}
-}
-
-// alternate lets two machines alternate as one node. The current one is "boot-1".
-func alternate(l *leases) *lease {
-	for i, m := range []struct{ boot, address string }{{"boot-1", "10.0.0.1:9"}, {"boot-2", "10.0.0.2:9"}, {"boot-1", "10.0.0.1:9"}} {
-		r := heartbeatOf(1, uint64(i+1))
-		r.boot, r.address = []byte(m.boot), m.address
-		l.handle(r, epoch)
-	}
-	return l.nodes[nodeN(1)]
-}
-
-// heartbeatsFor sends heartbeats of "boot-1" for a time.
-func heartbeatsFor(l *leases, d time.Duration) {
-	for range ticks(d) {
-		l.tick(epoch)
-		r := heartbeatOf(1, 3)
-		r.boot, r.address = []byte("boot-1"), "10.0.0.1:9"
-		l.handle(r, epoch)
-	}
-}
-
-func TestTheStatusNamesBothClones(t *testing.T) {
-	t.Parallel()
-	s := alternate(leasesOf(1)).status
-	if string(s.GetTwinBoot()) != "boot-2" || s.GetTwinAddress() != "10.0.0.2:9" {
-		t.Errorf("other machine = %q at %s, want boot-2 at 10.0.0.2:9", s.GetTwinBoot(), s.GetTwinAddress())
-	}
-	for _, name := range []string{"10.0.0.1 (boot ", "10.0.0.2 (boot "} {
-		if !strings.Contains(s.GetMessage(), name) {
-			t.Errorf("%q does not name %q", s.GetMessage(), name)
-		}
-	}
-}
-
-// TestACloneThatIsGoneIsForgotten checks the leader that found the clone and the next
-// one. No machine may be locked out forever.
-func TestACloneThatIsGoneIsForgotten(t *testing.T) {
-	t.Parallel()
-	l := leasesOf(1)
-	ls := alternate(l)
-	heartbeatsFor(l, 9*time.Minute)
-	if len(ls.status.GetTwinBoot()) == 0 {
-		t.Fatal("the clone was forgotten after 9 minutes, want 10")
-	}
-	next := newLeases(10*time.Second, true)
-	next.add(nodeN(1), ls.status)
-	heartbeatsFor(next, 9*time.Minute)
-	if s := next.nodes[nodeN(1)].status; string(s.GetTwinBoot()) != "boot-2" {
-		t.Errorf("clone on the next leader = %q, want boot-2 for another 10 minutes", s.GetTwinBoot())
-	}
-	for name, l := range map[string]*leases{"the first leader": l, "the next": next} {
-		heartbeatsFor(l, 2*time.Minute)
-		if s := l.nodes[nodeN(1)].status; len(s.GetTwinBoot()) > 0 || s.GetTwinAddress() != "" || s.GetMessage() != "" {
-			t.Errorf("%s: status after 11 minutes = %v, want no clone", name, s)
-		}
-	}
-}
-
 // TestALateHeartbeatOfAnEarlierBootIsIgnored uses a manager that has not noticed the end of a
 // host and reports its last session to a new leader. The leader must not take that for
 // the current session or for a clone.
@@ -328,7 +250,7 @@ func TestALateHeartbeatOfAnEarlierBootIsIgnored(t *testing.T) {
 	old, now := heartbeatOf(1, 7), heartbeatOf(1, 8)
 	now.boot = []byte("boot-2")
 	l.handle(old, epoch)
-	l.tickN(8, epoch)
+	l.tickN(l.leaseTicks/2+1, epoch)
 	l.handle(now, epoch)
 	l.tickN(4, epoch)
 	old.age = 3 * time.Second // sent before its host failed

@@ -9,13 +9,19 @@ import "bytes"
 // A lower counter with another boot id means a lost journal or a clone. It counts only if
 // the message is newer than the last one. An older message describes a session that ended
 // with its host, from a manager that has not noticed that yet.
+//
+// With the same boot id, a lower counter counts if its session is opened a whole lease after the last heartbeat. The host
+// has then returned to a snapshot with its memory.
 func (l *leases) isCurrent(ls *lease, r livenessReport) bool {
 	s := ls.status
 	if r.session >= s.GetSession() {
 		return true
 	}
 	sent := l.tickCount - int(r.age/leaseTick)
-	return !r.ended && len(s.GetBoot()) > 0 && !bytes.Equal(s.GetBoot(), r.boot) && sent >= ls.lastHeartbeat
+	if isClaim(s, r.boot) {
+		return !r.ended && sent >= ls.lastHeartbeat
+	}
+	return !r.ended && r.opening && sent >= ls.lastHeartbeat+l.leaseTicks
 }
 
 // maxOlderLeases is the number of leases without a message of its newest session after which a node is Down, whatever

@@ -40,3 +40,15 @@ func TestAHeartbeatOfAnOlderSessionDelaysOnlyTheLossOfItsNode(t *testing.T) {
 		})
 	}
 }
+
+// TestALowerCounterOfTheSameBootCountsAfterALease uses a host that returns to a snapshot with its memory.
+func TestALowerCounterOfTheSameBootCountsAfterALease(t *testing.T) {
+	t.Parallel()
+	l, reverted := leasesOf(1), heartbeatOf(1, 3)
+	reverted.opening = true
+	l.handle(heartbeatOf(1, 900), epoch)
+	l.tickN(l.leaseTicks, epoch)
+	if !l.handle(reverted, epoch) || l.stateOf(1) != ready {
+		t.Errorf("state after the opening of a session with a lower counter = %v, want READY", l.stateOf(1))
+	}
+}

@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -184,9 +183,6 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	if s.cfg.Store.Snapshot().Cluster().GetFips() && !open.GetHello().GetFips() {
 		return rpc.RefuseFIPS(fmt.Sprintf("open session of node %s", caller.Node))
 	}
-	if end := s.cloneEnd(caller.Node, open); end != nil {
-		return stream.Send(&dispatchv1.SessionResponse{End: end})
-	}
 	sess := &session{
 		node: caller.Node, boot: open.GetHello().GetBoot(), counter: open.GetSession(), address: caller.Address, certGeneration: caller.Identity.Generation,
 		heartbeat: first.GetHeartbeat(), heartbeatAt: time.Now(), description: first.GetDescription(), stopping: first.GetStopping(),
@@ -194,6 +190,9 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 		slots:      make(chan struct{}, maxPendingBatches), wake: make(chan struct{}, 1),
 	}
 	sess.clockAhead = aheadOf(first.GetClock(), sess.heartbeatAt)
+	if end := s.awaitIdentity(ctx, sess); end != nil {
+		return stream.Send(&dispatchv1.SessionResponse{End: end})
+	}
 	if why := s.sessions.begin(sess); why != "" {
 		return stream.Send(&dispatchv1.SessionResponse{End: &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: why}})
 	}
@@ -223,17 +222,6 @@ func (s *Server) catchUp(ctx context.Context, open *dispatchv1.Open) *dispatchv1
 			Message: fmt.Sprintf("this manager is at index %d, the node has applied %d", snap.Index(), open.GetIndex())}
 	}
 	return nil
-}
-
-// cloneEnd rejects one of two machines with the same identity while the other one has a
-// session. Otherwise they would replace each other's sessions all the time.
-func (s *Server) cloneEnd(node id.ID, open *dispatchv1.Open) *dispatchv1.SessionEnd {
-	status := s.cfg.Store.Snapshot().Node(node).GetStatus()
-	if len(status.GetTwinBoot()) == 0 || status.GetState() != modelv1.NodeState_NODE_STATE_READY ||
-		bytes.Equal(status.GetBoot(), open.GetHello().GetBoot()) {
-		return nil
-	}
-	return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: status.GetMessage()}
 }
 
 // errEnded means that the manager ended the session.
@@ -341,6 +329,7 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 		}
 		if reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == logv1.Kind_KIND_NODE }) {
 			s.sessions.recorded(sess, snap)
+			sess.endIfDisplaced(snap)
 		}
 		resp = sw.compose(snap, list, changes, reset)
 	}

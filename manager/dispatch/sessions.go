@@ -27,6 +27,8 @@ type sessions struct {
 	byNode map[id.ID]*session
 	dirty  map[*session]struct{}
 	ended  []*dispatchv1.Liveness
+	// claims has the sessions that wait for the identity of their node, and whose claim is to be sent.
+	claims map[*session]struct{}
 	// announcements has the unacknowledged announcements by node.
 	announcements  map[id.ID]*stopAnnouncement
 	pending        []pendingBatch
@@ -57,6 +59,7 @@ func newSessions() *sessions {
 	return &sessions{
 		byNode: make(map[id.ID]*session),
 		dirty:  make(map[*session]struct{}),
+		claims: make(map[*session]struct{}),
 
 		announcements: make(map[id.ID]*stopAnnouncement),
 		unacked:       make(map[*session]struct{}),
@@ -260,7 +263,7 @@ func (s *sessions) fullReport(now time.Time) *dispatchv1.RelayRequest {
 func (s *sessions) nextReport(now time.Time) *dispatchv1.RelayRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.dirty) == 0 && len(s.ended) == 0 && s.nextPending == len(s.pending) && !s.hasUnsentAnnouncement() {
+	if len(s.dirty)+len(s.ended)+len(s.claims) == 0 && s.nextPending == len(s.pending) && !s.hasUnsentAnnouncement() {
 		return nil
 	}
 	req := &dispatchv1.RelayRequest{Clock: now.UnixNano()}
@@ -272,12 +275,13 @@ func (s *sessions) nextReport(now time.Time) *dispatchv1.RelayRequest {
 	return req
 }
 
-// attach adds ended sessions, announcements, and as many batches of reports as fit. The
+// attach adds ended sessions, announcements, claims, and as many batches of reports as fit. The
 // caller holds s.mu.
 func (s *sessions) attach(req *dispatchv1.RelayRequest, now time.Time) {
 	req.Liveness = append(req.Liveness, s.ended...)
 	s.ended = nil
 	s.attachAnnouncements(req, now)
+	s.attachClaims(req, now)
 	for size := 0; s.nextPending < len(s.pending); s.nextPending++ {
 		h := s.pending[s.nextPending]
 		if size += h.bytes; size > relayBytes && len(req.Reports) > 0 {

@@ -80,7 +80,7 @@ func keepEnded(snap *store.Snapshot, node *modelv1.NodeStatus, tasks []*modelv1.
 }
 
 // ranBeforeReboot reports whether the program of t has ended with its host. The agent cannot report that if its journal has
-// lost the start. The boot of a clone proves nothing.
+// lost the start.
 func ranBeforeReboot(t *store.Task, node *modelv1.NodeStatus) bool {
-	return t.Observed == taskstate.Running && t.ObservedAt < node.GetRebootedAt() && len(node.GetTwinBoot()) == 0
+	return t.Observed == taskstate.Running && t.ObservedAt < node.GetRebootedAt()
 }

@@ -99,10 +99,8 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	if !f.place.Stopping { // else its tasks do not serve much longer
 		f.plan.LeaveBy = n.GetLeaveBy()
 	}
-	if (f.place.Stopping || f.place.Cloned) && f.plan.Availability != modelv1.Availability_AVAILABILITY_DRAIN {
-		// A host that shuts down keeps the tasks that it is still stopping. A cloned node
-		// gets no new tasks, because it is unknown which of the two machines would run
-		// them.
+	if f.place.Stopping && f.plan.Availability != modelv1.Availability_AVAILABILITY_DRAIN {
+		// A host that shuts down keeps the tasks that it is still stopping.
 		f.plan.Availability = modelv1.Availability_AVAILABILITY_PAUSE
 	}
 	if f.strands = n.GetStatus().GetDataPathFault().GetStuck() && f.place.Unreachable && !f.reap.Down; f.strands {

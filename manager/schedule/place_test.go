@@ -123,8 +123,6 @@ func TestPlace(t *testing.T) {
 		{name: "the reason names the conditions", n: 1, reason: "no suitable node among 5 (1 has no container runtime, 2 have a full disk, 2 have a fault, see ctl node inspect)",
 			nodes: []Node{ready(1, disk), ready(2, disk), ready(3, runtime),
 				ready(4, condition(99)), ready(5, condition(modelv1.NodeConditionType_NODE_CONDITION_TYPE_UNSPECIFIED))}},
-		{name: "a cloned node is named", n: 1, reason: "no suitable node among 2 (1 is cloned, see ctl node inspect dev1, 1 is paused)",
-			nodes: []Node{ready(1, func(n *Node) { n.Fault = rowOf(nodefault.Cloned) }), ready(2, func(n *Node) { n.Availability = modelv1.Availability_AVAILABILITY_PAUSE })}},
 		{name: "every filter is counted", n: 1,
 			nodes: []Node{
 				ready(1, func(n *Node) { n.State = modelv1.NodeState_NODE_STATE_DOWN }),

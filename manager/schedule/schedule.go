@@ -44,8 +44,6 @@ type Node struct {
 	Availability    modelv1.Availability
 	// Stopping is true while the host shuts down.
 	Stopping bool
-	// Cloned is true if two machines use the identity of the node.
-	Cloned bool
 	// Fault keeps all new tasks off the node, and NetworkFault those with networks. Each is nil if the node has no such fault.
 	Fault, NetworkFault *nodefault.Row
 	// UsernsFault is the reason why the node cannot run containers with user namespaces, or "".
@@ -102,7 +100,6 @@ func NodeOf(n *modelv1.Node) Node {
 		State:           n.GetStatus().GetState(),
 		Availability:    n.GetSpec().GetAvailability(),
 		Stopping:        n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
-		Cloned:          fault != nil && fault.Code == nodefault.Cloned,
 		Fault:           fault,
 		NetworkFault:    nodefault.Restricting(n, nodefault.NoTasksWithNetworks),
 		UsernsFault:     d.GetUsernsFault(),

@@ -225,7 +225,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 			fault: func(w *world) {
 				w.Observe(2, &modelv1.NodeStatus{State: ready, ClockAhead: -int64(time.Hour), ClockBy: num(1).Bytes()})
 			}},
-		{name: "cloned machine", ref: "dev02", cause: "dev02: it gets no new tasks, because another machine uses its identity", command: "ctl node inspect --pretty dev02",
+		{name: "cloned machine", ref: "dev02", cause: "dev02: another machine uses its identity, and is refused as a clone", command: "ctl node inspect --pretty dev02",
 			fault: func(w *world) {
 				w.Observe(2, &modelv1.NodeStatus{State: ready, TwinBoot: []byte("other"), TwinAddress: "192.0.2.9"})
 			}},

@@ -33,6 +33,16 @@ func managers(snap *store.Snapshot) weaknesses {
 		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
 }
 
+func clones(snap *store.Snapshot) (found weaknesses) {
+	for n := range snap.Nodes() {
+		if status := n.GetStatus(); len(status.GetTwinBoot()) > 0 {
+			detail := "the machine at " + rpc.HostOf(status.GetTwinAddress()) + ` uses its identity; shut that machine down, or run "ctl swarm leave --force" on it`
+			found = append(found, weakness(display.NodeName(n), detail, "ctl node inspect --pretty "+display.NodeRef(n))...)
+		}
+	}
+	return found
+}
+
 func floatingAddresses(snap *store.Snapshot, replaced floating.Replaced) (found weaknesses) {
 	for _, a := range snap.Cluster().GetFloatingAddresses() {
 		if detail := addressWeakness(snap, a, replaced); detail != "" {

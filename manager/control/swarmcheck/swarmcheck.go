@@ -46,6 +46,7 @@ func checks(replaced floating.Replaced) []check {
 		{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
 		{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
 		{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
+		{"clones", high, "a copy of these nodes has their keys and old data, and takes their place if they stay off", clones},
 		{"docker-sockets", high, "every program that can open such a socket has its role in the swarm", dockerSockets},
 		{"host-files", high, "these containers reach files or devices of their nodes", exceptNodePlugins(hostFiles)},
 		{"csi-drivers", high, "the images of these services control the data of cluster volumes, and node plugins also their nodes", eachService(csiDriver)},

@@ -240,6 +240,8 @@ const (
 	SessionEnd_REASON_REVOKED SessionEnd_Reason = 3
 	// The state of this manager is older than the assignments that the agent has applied.
 	SessionEnd_REASON_BEHIND SessionEnd_Reason = 4
+	// Another machine has the identity of the node. This machine must not use the node's network.
+	SessionEnd_REASON_CLONE SessionEnd_Reason = 5
 )
 
 // Enum value maps for SessionEnd_Reason.
@@ -250,6 +252,7 @@ var (
 		2: "REASON_REPLACED",
 		3: "REASON_REVOKED",
 		4: "REASON_BEHIND",
+		5: "REASON_CLONE",
 	}
 	SessionEnd_Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED": 0,
@@ -257,6 +260,7 @@ var (
 		"REASON_REPLACED":    2,
 		"REASON_REVOKED":     3,
 		"REASON_BEHIND":      4,
+		"REASON_CLONE":       5,
 	}
 )
 
@@ -2341,8 +2345,8 @@ type Assignment struct {
 	CreatedIndex uint64                 `protobuf:"varint,6,opt,name=created_index,json=createdIndex,proto3" json:"created_index,omitempty"`
 	// The pinned volumes of the task.
 	Volumes []*AssignedVolume `protobuf:"bytes,7,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	// The agent continues the container of the task, but starts no new one. The task comes from a
-	// restored state, so another container may have its addresses by now.
+	// The agent continues the container of the task, but starts no new one. The task has already run, or it
+	// comes from a restored state, so that another container may have its addresses by now.
 	OnlyContinue bool `protobuf:"varint,8,opt,name=only_continue,json=onlyContinue,proto3" json:"only_continue,omitempty"`
 	// The team of the service: its name and, for a task with volumes, its stacks and the allowed volume options.
 	// The manager sends the assignment again when they change. Absent: the service has no team.
@@ -3133,17 +3137,18 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bclock_by\x18\v \x01(\fR\aclockBy\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x128\n" +
 	"\awitness\x18\x1e \x01(\v2\x1e.skep.dispatch.v1.WitnessStateR\awitness\x12?\n" +
-	"\rservice_trust\x18\x1f \x01(\v2\x1a.skep.model.v1.TrustBundleR\fserviceTrust\"\xd6\x01\n" +
+	"\rservice_trust\x18\x1f \x01(\v2\x1a.skep.model.v1.TrustBundleR\fserviceTrust\"\xe9\x01\n" +
 	"\n" +
 	"SessionEnd\x12;\n" +
 	"\x06reason\x18\x01 \x01(\x0e2#.skep.dispatch.v1.SessionEnd.ReasonR\x06reason\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"q\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x83\x01\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_STOPPING\x10\x01\x12\x13\n" +
 	"\x0fREASON_REPLACED\x10\x02\x12\x12\n" +
 	"\x0eREASON_REVOKED\x10\x03\x12\x11\n" +
-	"\rREASON_BEHIND\x10\x04\"\xf9\x03\n" +
+	"\rREASON_BEHIND\x10\x04\x12\x10\n" +
+	"\fREASON_CLONE\x10\x05\"\xf9\x03\n" +
 	"\vAssignments\x12\x18\n" +
 	"\ahistory\x18\x01 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
