@@ -73,6 +73,9 @@ type Config struct {
 	// OnRevoked receives a manager's answer that this node is not part of the cluster
 	// any more. It must not block.
 	OnRevoked func(refusal error)
+	// OnClone and MayBeClone are as in [session.Config].
+	OnClone    func(reason string)
+	MayBeClone bool
 	// OnManagers receives each newer list of managers. It must not block.
 	OnManagers func(*cav1.ManagerList)
 	// OnNetworks receives the complete network state of the node from the managers, and the
@@ -258,7 +261,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 		}
 	}
 	c, err = session.New(session.Config{
-		Worker: w, Dial: a.cfg.Dial, Named: a.cfg.Named, Hello: a.cfg.Hello,
+		Worker: w, Dial: a.cfg.Dial, Named: a.cfg.Named, Hello: a.cfg.Hello, OnClone: a.cfg.OnClone, MayBeClone: a.cfg.MayBeClone,
 		OnDesiredState: a.cfg.OnDesiredState, OnRevoked: a.cfg.OnRevoked, OnManagers: a.cfg.OnManagers, OnDial: a.streams.Request, Log: a.cfg.Log,
 		OnLease: func(lease exec.Lease) { a.renewGuards(w, lease) },
 	})

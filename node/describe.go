@@ -39,6 +39,8 @@ func (mem *member) describe(out *localv1.InfoResponse) {
 		out.State, out.Error = localv1.State_STATE_PENDING, fmt.Sprintf("%v: %v", v.revoked, v.pending)
 	case v.revoked != "":
 		out.State, out.Error = localv1.State_STATE_ERROR, cmp.Or(v.renewalErr, v.revoked)
+	case v.clone != "":
+		out.State, out.Error = localv1.State_STATE_ERROR, v.clone
 	case v.fault != nil && v.desired.GetWitness() != nil:
 		out.Error = "this node cannot be the witness: " + v.fault.Error()
 	case v.fault != nil:

@@ -37,6 +37,10 @@ func mayForceNew(ctx context.Context, life *member) error {
 			"run the command on the node that was the last manager")
 	}
 	life.awaitAnswer(ctx)
+	if s := life.currentSuspicion(); s.exists() && life.snapshot().manager == nil && life.answersAt(ctx, s.Address) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this machine is a clone of the manager at %s; a second swarm beside it would run every task twice", s.Address),
+			"shut the original down first, or disconnect this machine from its network")
+	}
 	if life.isRemoved() {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s; a second swarm beside the other managers would run every task twice", rpc.Removed),
 			`use "ctl swarm leave --force", then "ctl swarm join"; only to continue from this node's state: stop all other managers for good, restart this daemon and repeat the command`)
@@ -120,6 +124,7 @@ func (n *Node) forceNewCluster(ctx context.Context, req *localv1.InitRequest, by
 	if err := (managerState{Member: index}).write(n.state, managerStateFile); err != nil {
 		return fmt.Errorf("force new cluster: %w", err)
 	}
+	n.saveSuspicion(cloneSuspicion{})
 	n.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "created a new cluster from the state of this manager", slog.String("node", cred.Identity.Node.String()), slog.Uint64("index", index))
 	return nil
 }

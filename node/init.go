@@ -304,7 +304,7 @@ func (n *Node) clearState(context.Context) error {
 	if err := errors.Join(n.clearManager(), n.clearWitness()); err != nil {
 		return err
 	}
-	if err := n.state.RemoveAll(agentDir); err != nil {
+	if err := errors.Join(n.state.RemoveAll(agentDir), n.state.RemoveAll(suspicionFile)); err != nil {
 		return fmt.Errorf("clear the state directory: %w", err)
 	}
 	return nil

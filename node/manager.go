@@ -151,6 +151,9 @@ func (mem *member) reportPromotion(err error) {
 // manage runs the installed member until ctx ends, the member fails, or the raft group
 // has removed it.
 func (mem *member) manage(ctx context.Context, ms managerState) error {
+	if mem.waitWhileOriginalAnswers(ctx); ctx.Err() != nil {
+		return ctx.Err()
+	}
 	m, listener, err := mem.openManager(ctx, ms)
 	if err != nil {
 		return err

@@ -68,7 +68,8 @@ type member struct {
 	formerFault  error
 	startedAgain time.Time
 	addressErr   error // why others cannot reach this node at its address
-	clock        skew  // as the managers report it
+	suspicion    cloneSuspicion
+	clock        skew // as the managers report it
 	pending      *client.PendingError
 	renewalErr   string // why the managers do not renew the certificate, and what to do
 	// wireguardKey is the public key with which this host encrypts packets to others. It is empty if
@@ -92,6 +93,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		node: n, identity: cred.Identity, me: me, changed: make(chan struct{}), clockChecks: make(chan *cav1.Manager, 1),
 		farewell: modelv1.Farewell_FAREWELL_RESTARTING, mover: volume.NewMover(n.volumes, n.holder, volume.MovePort),
 	}
+	mem.suspectClone(ctx)
 	mem.updateAddress(ctx)
 	mem.me = n.ensureWireGuardKey(ctx, mem.me)
 	me = mem.me
@@ -128,7 +130,8 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		},
 		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
 		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(), BeforeJournalWrite: n.cfg.Environment.beforeJournalWrite(),
-		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.network.Restore, OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
+		MayBeClone: mem.suspicion.exists(), OnClone: mem.onRefusedAsClone,
+		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.restoreNetwork, OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, mem.runtime.Close())
@@ -269,6 +272,9 @@ func (mem *member) peer(m *cav1.Manager) (address string, peer rpc.Peer, err err
 	address = m.GetAddress()
 	if node == mem.identity.Node {
 		address = mem.ownAddress()
+		if s := mem.currentSuspicion(); s.originalAnswers { // so that the swarm learns of this clone
+			address = s.Address
+		}
 	}
 	peer = rpc.Peer{Node: node, ListedAt: mem.listedAt(), OnClockSkew: func() { mem.requestClockCheck(m) }}
 	if mem.isManager() {
@@ -308,8 +314,12 @@ func (mem *member) managers() *cav1.ManagerList {
 	return mem.me.Settings.Managers
 }
 
-// renew requests the next certificate.
+// renew requests the next certificate. A clone does not, because that would supersede the certificate of the original. Once the
+// managers refuse its certificate, its request is harmless and waits for an operator.
 func (mem *member) renew(ctx context.Context, csr []byte) (issued *cav1.Issued, err error) {
+	if v := mem.snapshot(); v.clone != "" && v.revoked == "" {
+		return nil, rpc.Errorf(errdefs.ErrUnavailable, "%s", v.clone)
+	}
 	err = mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err := cav1.NewAuthorityClient(conn).Renew(ctx, &cav1.RenewRequest{Csr: csr})
 		issued = resp.GetIssued()
@@ -360,6 +370,7 @@ func (mem *member) onManagers(list *cav1.ManagerList) {
 
 // onDesiredState handles the desired state of this node.
 func (mem *member) onDesiredState(desired *dispatchv1.DesiredNodeState) {
+	mem.onAccepted()
 	mem.node.markActive(mem) // before waiters read the state
 	mem.mu.Lock()
 	mem.desired, mem.revoked, mem.removed = desired, "", false
@@ -430,6 +441,7 @@ type view struct {
 	fault       error
 	formerFault error // until a manager that was started again after a fault should have contact to the others
 	addressErr  error
+	clone       string // why this machine is certainly a clone, or ""
 	changed     <-chan struct{}
 }
 
@@ -437,6 +449,7 @@ func (mem *member) snapshot() view {
 	mem.mu.Lock()
 	defer mem.mu.Unlock()
 	v := view{desired: mem.desired, revoked: mem.revoked, pending: mem.pending, renewalErr: mem.renewalErr, manager: mem.manager, fault: mem.fault, addressErr: mem.addressErr, changed: mem.changed}
+	v.clone = mem.suspicion.proof()
 	if time.Since(mem.startedAgain) < contactTime {
 		v.formerFault = mem.formerFault
 	}

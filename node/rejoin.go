@@ -30,6 +30,10 @@ func mayRejoin(ctx context.Context, life *member, token ca.Token, remotes []stri
 	if life == nil {
 		return nil
 	}
+	if v := life.snapshot(); v.clone != "" { // it would return with the identity of the original
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this machine is a clone of a node of a swarm"),
+			`to make it a node of its own, run "ctl swarm leave --force" and repeat the command`)
+	}
 	if !life.node.knowsRoot(token.Digest) {
 		return life.refuseUnknownRoot(ctx, token, remotes)
 	}

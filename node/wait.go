@@ -166,6 +166,9 @@ const leaveTime = 8 * time.Second
 // the raft group first. A manager leaves only with force, because the others may lose their quorum.
 func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []string, err error) {
 	v, isManager := mem.snapshot(), mem.hasLog()
+	if v.clone != "" && force {
+		return nil, nil // the vote belongs to the original
+	}
 	if isManager && !force {
 		mem.awaitAnswer(ctx)
 		return nil, mem.refuseToLeave(mem.snapshot())
@@ -191,6 +194,9 @@ func voteRemains(ref string) []string {
 // leaveRaft asks the other managers to remove this one from the raft group, and reports whether they have done it. A failure does
 // not stop the node, because the operator has used --force.
 func (mem *member) leaveRaft(ctx context.Context) bool {
+	if mem.currentSuspicion().exists() {
+		return false // a clone would remove the original
+	}
 	ctx, stop := context.WithTimeout(ctx, leaveTime)
 	defer stop()
 	err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {

@@ -73,6 +73,10 @@ type Config struct {
 	// or that its certificate is refused. It must not block. The client continues to try
 	// other managers; the next call of OnDesiredState ends the refusal.
 	OnRevoked func(refusal error)
+	// OnClone receives a manager's answer that another machine has the identity of this node. It must not block.
+	OnClone func(reason string)
+	// MayBeClone prevents the start of tasks until the leader has confirmed a heartbeat.
+	MayBeClone bool
 	// OnManagers receives each newer list of managers. It must not block.
 	OnManagers func(*cav1.ManagerList)
 	// OnLease receives each new lease for exclusive services. It must not block.
@@ -120,6 +124,9 @@ func New(cfg Config) (*Client, error) {
 	if cfg.OnRevoked == nil {
 		cfg.OnRevoked = func(error) {}
 	}
+	if cfg.OnClone == nil {
+		cfg.OnClone = func(string) {}
+	}
 	if cfg.OnManagers == nil {
 		cfg.OnManagers = func(*cav1.ManagerList) {}
 	}
@@ -129,9 +136,13 @@ func New(cfg Config) (*Client, error) {
 	if cfg.OnDial == nil {
 		cfg.OnDial = func(*dispatchv1.DialRequest) {}
 	}
-	return &Client{
+	c := &Client{
 		cfg: cfg, outbox: newOutbox(), events: make(chan event), recheck: make(chan struct{}, 1), named: cfg.Named, isAcknowledged: rpc.IsAcknowledged,
-	}, nil
+	}
+	if cfg.MayBeClone {
+		c.setLate(time.Now())
+	}
+	return c, nil
 }
 
 // Report sends a task's newest state to the managers and resends it on new streams until

@@ -316,6 +316,9 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 		if end.GetReason() == dispatchv1.SessionEnd_REASON_REVOKED {
 			ms.reportRevoked(errors.New(end.GetMessage()))
 		}
+		if end.GetReason() == dispatchv1.SessionEnd_REASON_CLONE {
+			c.cfg.OnClone(end.GetMessage())
+		}
 		return endError{end}
 	}
 	if ms.farewellCommitted = m.GetFarewellCommitted(); ms.farewellCommitted {
