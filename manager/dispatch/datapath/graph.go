@@ -67,12 +67,18 @@ func (g *graph) votesOn(member int, among map[int]bool) (v votes) {
 }
 
 // majority returns the group of members that working links connect, if it has more than half of all members. Otherwise the result
-// is empty, and not nil. A member that most of its peers have lost is in no group.
+// is empty, and not nil. It leaves out a member that most of its peers in that group have lost.
 func (g *graph) majority() map[int]bool {
 	lost := make([]bool, len(g.about))
-	for i := range g.about {
-		lost[i] = g.votesOn(i, nil).convict()
+	connected := g.largeGroup(lost)
+	for i := range connected {
+		lost[i] = g.votesOn(i, connected).convict()
 	}
+	return g.largeGroup(lost)
+}
+
+// largeGroup returns the members that working links connect without the lost ones, if they are more than half of all members.
+func (g *graph) largeGroup(lost []bool) map[int]bool {
 	next := make([][]int, len(g.about))
 	for p, v := range g.links {
 		if v.works() && !lost[p.low] && !lost[p.high] {

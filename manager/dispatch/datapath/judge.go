@@ -22,17 +22,47 @@ const (
 func Judge(members []Member, now time.Time) []*modelv1.DataPathFault {
 	g := graphOf(members)
 	majority := g.majority()
+	trusted := majority
+	if len(majority) == 0 {
+		trusted = withoutVerdict(members)
+	}
 	faults := make([]*modelv1.DataPathFault, len(members))
 	for i, m := range members {
-		faults[i] = judgeNode(m, g.votesOn(i, nil), g.votesOn(i, majority), majority[i], now)
+		v := g.votesOn(i, trusted)
+		faults[i] = judgeNode(m, evidence{
+			lost:     len(majority) > 0 && !majority[i] && v.convict(),
+			repaired: v.answering > 0 && !v.convict() || len(members) == 1,
+			silent:   g.votesOn(i, nil).silent,
+		}, now)
 	}
 	addLostPeers(members, g, faults, now)
 	return faults
 }
 
-// judgeNode returns the fault of a member that is unreachable, or nil. all are the votes of all its peers, and trusted those of the
-// majority.
-func judgeNode(m Member, all, trusted votes, inMajority bool, now time.Time) *modelv1.DataPathFault {
+// withoutVerdict returns the indexes of the members that are not unreachable.
+func withoutVerdict(members []Member) map[int]bool {
+	found := make(map[int]bool, len(members))
+	for i, m := range members {
+		if !m.Fault.GetUnreachable() {
+			found[i] = true
+		}
+	}
+	return found
+}
+
+// evidence is what the reports of its peers say about a member.
+type evidence struct {
+	// lost is true if the majority has lost the member.
+	lost bool
+	// repaired is true if the majority reaches the member. Without a majority, the members that are not unreachable decide, so nodes
+	// that are cut off together cannot end each other's verdict. The last member has nobody left to reach, and counts as repaired.
+	repaired bool
+	// silent counts all peers that it does not answer.
+	silent int
+}
+
+// judgeNode returns the fault of a member that is unreachable, or nil.
+func judgeNode(m Member, e evidence, now time.Time) *modelv1.DataPathFault {
 	was := m.Fault.GetUnreachable()
 	if !m.Connected {
 		if was {
@@ -41,9 +71,8 @@ func judgeNode(m Member, all, trusted votes, inMajority bool, now time.Time) *mo
 		return nil
 	}
 	cause := m.Report.GetFault()
-	proven := cause != "" || !inMajority && trusted.convict()
-	repaired := all.answering > 0 && !all.convict()
-	if !proven && (!was || repaired) {
+	proven := cause != "" || e.lost
+	if !proven && (!was || e.repaired) {
 		return nil
 	}
 	fault := &modelv1.DataPathFault{Unreachable: true, Since: now.UnixNano(), Cause: cause}
@@ -57,7 +86,7 @@ func judgeNode(m Member, all, trusted votes, inMajority bool, now time.Time) *mo
 	switch {
 	case proven:
 		fault.Stuck = m.Fault.GetStuck() || now.Sub(time.Unix(0, fault.GetSince())) >= stuckAfter
-	case all.silent < minWitnesses: // reports are missing; otherwise the outage has become a general one
+	case e.silent < minWitnesses: // reports are missing; otherwise the outage has become a general one
 		fault.Stuck = m.Fault.GetStuck()
 	}
 	return fault

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A swarm has the members with the numbers 1 and so on.
@@ -192,11 +193,84 @@ func TestANodeWithoutItsPortIsUnreachableByItsOwnReport(t *testing.T) {
 	s.want(t, "after the repair", "")
 }
 
+func TestTheVerdictOnTheLastMemberEnds(t *testing.T) {
+	t.Parallel()
+	s := newSwarm(2)
+	s.members[0].Report = &dispatchv1.PeerReport{Fault: "port"}
+	s.want(t, "at first", "1 unreachable")
+	s.members = s.members[:1]
+	s.want(t, "while it reports the port", "1 stuck")
+	s.members[0].Report = nil
+	s.want(t, "without a peer to probe", "")
+}
+
+// TestEachNodeOfACutOffGroupKeepsItsVerdict cuts off nodes with consecutive numbers, so the inner ones have no neighbor outside.
+func TestEachNodeOfACutOffGroupKeepsItsVerdict(t *testing.T) {
+	t.Parallel()
+	for size := 3; size <= 50; size++ {
+		for count := 1; 2*count < size; count++ {
+			random := rand.New(rand.NewPCG(uint64(size), uint64(count)))
+			var cut []uint32
+			for i, first := 0, random.IntN(size); i < count; i++ {
+				cut = append(cut, uint32((first+i)%size+1))
+			}
+			slices.Sort(cut)
+			s, name := newSwarm(size), fmt.Sprintf("%v of %d nodes", cut, size)
+			check := func(when string) {
+				if s.judge(); !slices.Equal(s.unreachable(), cut) {
+					t.Fatalf("%s, %s: %v are unreachable", name, when, s.unreachable())
+				}
+			}
+			s.withTasks = cut[:random.IntN(2)*random.IntN(count+1)]
+			s.probe(split(cut...))
+			s.judge()
+			for range 3 {
+				s.probe(split(cut...))
+				check("while they are cut off")
+				s.withTasks = nil
+			}
+			for i, m := range s.members {
+				if m.Fault != nil && !m.Fault.GetStuck() {
+					t.Fatalf("%s: node %d has the fault %v, want a stuck node or none", name, m.Number, m.Fault)
+				}
+				s.members[i].Connected = slices.Contains(cut, m.Number)
+			}
+			check("when only they have reported to a new leader")
+			for i := range s.members {
+				s.members[i].Connected = true
+			}
+			s.probe(healthy)
+			s.want(t, name+", after the repair", "")
+		}
+	}
+}
+
+func TestReachableNodesProbeEachUnreachableOne(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(200) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		s := newSwarm(3 + random.IntN(48))
+		for _, i := range random.Perm(len(s.members))[:(len(s.members)-1)/2] {
+			s.members[i].Fault = &modelv1.DataPathFault{Unreachable: true}
+		}
+		unreachable := s.unreachable()
+		for n, peers := range Neighbors(s.members) {
+			witnesses := slices.DeleteFunc(slices.Clone(peers), func(peer uint32) bool { return slices.Contains(unreachable, peer) })
+			if len(peers) > maxNeighbors || slices.Contains(unreachable, n) && len(witnesses) < minWitnesses {
+				t.Fatalf("seed %d: node %d has the neighbors %v, and %v are unreachable", seed, n, peers, unreachable)
+			}
+		}
+	}
+}
+
+// maxNeighbors is the sum of both rings, the opposite nodes, the nodes that one witness probes, and the lost peers.
+const maxNeighbors = 4*ringDistance + 3 + minWitnesses + maxLostPeers
+
 func TestPropertiesOfVerdicts(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(100) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		size := 2 + random.IntN(30)
+		size := 2 + random.IntN(49)
 		some := func(count int) (numbers []uint32) {
 			for _, i := range random.Perm(size)[:count] {
 				numbers = append(numbers, uint32(i+1))
@@ -215,7 +289,7 @@ func TestPropertiesOfVerdicts(t *testing.T) {
 				}
 			}
 			for n, peers := range Neighbors(s.members) {
-				if len(peers) > 2*ringDistance+maxLostPeers {
+				if len(peers) > maxNeighbors {
 					t.Fatalf("seed %d, %s: node %d has %d neighbors", seed, name, n, len(peers))
 				}
 			}

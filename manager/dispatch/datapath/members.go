@@ -6,7 +6,7 @@
 // Invariants:
 //   - The report of one node never makes another node unreachable.
 //   - A node becomes unreachable through its peers only while more than half of the members reach each other.
-//   - A fault between members ends only after an answered probe.
+//   - A fault between members ends only after an answered probe, or when only one member is left.
 package datapath
 
 import (
@@ -74,6 +74,9 @@ func NameOf(n *modelv1.Node) string {
 
 // Neighbors returns, by node number, the sorted numbers of the nodes that a member probes even if they have no task. These are
 // the members next to it, and its lost peers, because only an answer ends that fault. The relation is symmetric.
+//
+// The neighbors of an unreachable member may be cut off with it. So while there is one, the other members form a ring of their own
+// and take turns in probing the unreachable ones. Each member also probes those opposite to it, which finds the rest of such a group.
 func Neighbors(members []Member) map[uint32][]uint32 {
 	all := make(map[uint32][]uint32, len(members))
 	connect := func(a, b uint32) {
@@ -81,9 +84,24 @@ func Neighbors(members []Member) map[uint32][]uint32 {
 			all[a], all[b] = append(all[a], b), append(all[b], a)
 		}
 	}
-	for i, m := range members {
-		for distance := 1; distance <= ringDistance; distance++ {
-			connect(m.Number, members[(i+distance)%len(members)].Number)
+	connectRing := func(ring []Member, firstDistance, count int) {
+		for i, m := range ring {
+			for step := range count {
+				connect(m.Number, ring[(i+firstDistance+step)%len(ring)].Number)
+			}
+		}
+	}
+	connectRing(members, 1, ringDistance)
+	reachable := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Fault.GetUnreachable() })
+	if len(reachable) > 0 && len(reachable) < len(members) {
+		connectRing(reachable, 1, ringDistance)
+		connectRing(members, len(members)/2, minWitnesses)
+		turn := 0
+		for _, m := range members {
+			for i := 0; i < minWitnesses && m.Fault.GetUnreachable(); i++ {
+				connect(m.Number, reachable[turn%len(reachable)].Number)
+				turn++
+			}
 		}
 	}
 	for _, p := range storedPairs(members) {
