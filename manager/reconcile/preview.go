@@ -38,6 +38,8 @@ type refusalList struct {
 type refusalKey struct {
 	revision
 	slot uint64
+	// allowsUnreachable is true if the tasks may go to an unreachable node.
+	allowsUnreachable bool
 }
 
 // NewPreview returns the preview of a snapshot.
@@ -78,7 +80,7 @@ func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refus
 }
 
 func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
-	key := refusalKey{revision: revision{sp.id, number}}
+	key := refusalKey{revision: revision{sp.id, number}, allowsUnreachable: sp.allowsUnreachable(slot)}
 	if sp.hasPinnedVolumes(number, slot) || sp.storageDependsOnSlot(number) {
 		key.slot = slot
 	}
@@ -88,6 +90,7 @@ func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
 // requirements returns those of a new task of a revision in the slot, and the nodes that its data allows, by id.
 func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, candidates []id.ID) {
 	g := *sp.groupInSlot(number, slot)
+	g.AllowsUnreachable = g.AllowsUnreachable || sp.allowsUnreachable(slot)
 	if sp.hasPinnedVolumes(number, slot) {
 		sp.readTasks()
 		if volumes, err := sp.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error

@@ -188,7 +188,8 @@ func (r *round) group(rev revision) *schedule.Group {
 	}
 	g.Unreadable = cmp.Or(g.Unreadable, r.brokenRules(rev, team))
 	g.Encrypted = r.snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
-	g.LastChoices, g.NeedsDataPath = r.suspects, r.needsDataPath(rev)
+	g.LastChoices, g.NeedsDataPath = r.suspects, needsDataPath(r.snap, rev)
+	g.AllowsUnreachable = servicemode.HasNodeSlots(r.snap.Service(rev.service).GetSpec()) // each slot has only one node
 	r.groups[rev] = &g
 	return &g
 }

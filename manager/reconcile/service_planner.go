@@ -287,6 +287,11 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 		}
 	}
 	for i, p := range sp.placeTogether(g, number, rest, o) {
+		if old := olds[at[i]]; p.node.IsZero() && old != nil && sp.isUnreachable(old.Node) && sp.allowsUnreachable(rest[i].slot) {
+			if stays := sp.placeOn(asLastResort(g), number, old.Node, old, o); !stays.node.IsZero() {
+				p = stays
+			}
+		}
 		places[at[i]] = p
 	}
 	return places
@@ -297,7 +302,7 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
 	left, shortage := sp.startable(number, len(requests), o)
-	out := sp.scheduler().Place(g, left)
+	out, placeAsLastResort := sp.scheduler().Place(g, left), sp.lastResort(g)
 	places := make([]placement, len(requests))
 	for i, r := range requests {
 		p := &places[i]
@@ -310,9 +315,15 @@ func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, reques
 		} else if node, ok := sp.placeWithPredecessor(r, g); ok {
 			p.node = node
 		} else {
-			p.reason = out.Reason
-			o.addRefusal(out)
-			continue
+			refusal := out
+			if out.FitsOnUnreachable && sp.allowsUnreachable(r.slot) {
+				p.node, refusal = placeAsLastResort()
+			}
+			if p.node.IsZero() {
+				p.reason = refusal.Reason
+				o.addRefusal(refusal)
+				continue
+			}
 		}
 		p.attachments = sp.attach(networks)
 		left--

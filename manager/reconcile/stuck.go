@@ -116,10 +116,10 @@ func (sp *servicePlanner) refuges(t *store.Task) []id.ID {
 	nodes, known := sp.knownRefuges[key]
 	if !known && !sp.mostNodesAreSick() {
 		g, candidates := sp.requirements(t.Revision, t.Slot)
+		g.AllowsUnreachable = false // the task would be no better off
 		nodes = slices.DeleteFunc(candidates, func(node id.ID) bool {
 			cause, _ := sp.scheduler().Cause(g, node)
-			f := sp.nodes[node]
-			return cause != schedule.None || f.hasCause(sickness.Disk, sickness.Runtime) || g.NeedsDataPath && f.place.Unreachable
+			return cause != schedule.None || sp.nodes[node].hasCause(sickness.Disk, sickness.Runtime)
 		})
 	}
 	sp.knownRefuges[key] = nodes

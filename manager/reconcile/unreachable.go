@@ -1,21 +1,63 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // needsDataPath reports whether the tasks of a revision exchange packets with other nodes: with containers there, or with the
 // clients of a port that every node publishes.
-func (r *round) needsDataPath(rev revision) bool {
-	publishes := len(r.snap.Service(rev.service).GetSpec().GetPorts()) > 0
-	return slices.ContainsFunc(r.snap.Revision(rev.service, rev.number).GetTemplate().GetNetworks(), func(m *modelv1.NetworkMembership) bool {
+func needsDataPath(snap *store.Snapshot, rev revision) bool {
+	publishes := len(snap.Service(rev.service).GetSpec().GetPorts()) > 0
+	return slices.ContainsFunc(snap.Revision(rev.service, rev.number).GetTemplate().GetNetworks(), func(m *modelv1.NetworkMembership) bool {
 		network, _ := id.FromBytes(m.GetNetwork()) // the store has checked it
-		return publishes || !r.snap.Network(network).GetSpec().GetIsolated()
+		return publishes || !snap.Network(network).GetSpec().GetIsolated()
 	})
+}
+
+// NeedsDataPath reports whether t exchanges packets with other nodes.
+func NeedsDataPath(snap *store.Snapshot, t *store.Task) bool {
+	return needsDataPath(snap, revision{t.Service, t.Revision})
+}
+
+// allowsUnreachable reports whether a new task of the slot may go to an unreachable node if no other node takes it. It may not
+// while the slot has a running task on a reachable node, because clients would lose that one.
+func (sp *servicePlanner) allowsUnreachable(slot uint64) bool {
+	return !slices.ContainsFunc(slotTasks(sp.snap, sp.id, slotKey{slot: slot}), func(t *store.Task) bool {
+		f := sp.nodes[t.Node]
+		isReachable := f != nil && !f.place.Unreachable && !f.reap.Down && t.Node != sp.lost
+		return isReachable && t.Run == 0 && t.HoldsReplica() && t.Observed == taskstate.Running
+	})
+}
+
+func (r *round) isUnreachable(node id.ID) bool {
+	f := r.nodes[node]
+	return f != nil && f.place.Unreachable
+}
+
+// asLastResort returns a copy of g that unreachable nodes accept.
+func asLastResort(g *schedule.Group) *schedule.Group {
+	g = new(*g)
+	g.AllowsUnreachable = true
+	return g
+}
+
+// lastResort returns a function that places one task of g, also on an unreachable node. It returns the node, or why there is none.
+// After the first failure, it does not search again.
+func (sp *servicePlanner) lastResort(g *schedule.Group) func() (id.ID, schedule.Outcome) {
+	var out schedule.Outcome
+	return func() (id.ID, schedule.Outcome) {
+		if out.Reason == "" {
+			out = sp.scheduler().Place(asLastResort(g), 1)
+		}
+		return cmp.Or(out.Nodes...), out
+	}
 }
 
 // isStranded returns the value of orchestrate.Task.Stranded. Tasks with data and exclusive ones stay on their node. So do
@@ -24,5 +66,5 @@ func (r *round) isStranded(t *store.Task) bool {
 	if f := r.nodes[t.Node]; f == nil || !f.strands || t.Terminal() || t.Run != 0 {
 		return false
 	}
-	return r.needsDataPath(revision{t.Service, t.Revision}) && !WritesData(r.snap, t) && len(LocalVolumes(r.snap, t)) == 0
+	return NeedsDataPath(r.snap, t) && !WritesData(r.snap, t) && len(LocalVolumes(r.snap, t)) == 0
 }

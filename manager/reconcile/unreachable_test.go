@@ -1,10 +1,12 @@
 package reconcile
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -108,4 +110,85 @@ func TestTasksThatStayOnAnUnreachableNodeCanStillBeUpdated(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBalanceMovesNoTaskToAnUnreachableNode(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.network(1, "10.0.1.0/24")
+		tc.setUnreachable(true, 0)
+		tc.createIn(1, 3, 0, 1)
+		for n := 2; n <= 9; n++ { // these are balanced, but the nodes are not
+			tc.createIn(n, 1, 0, 1)
+		}
+		f.settleFor(time.Minute)
+		for n := 1; n <= 9; n++ {
+			if moves := tc.balance(n); moves != 0 {
+				t.Errorf("service %d: %d moves, want none", n, moves)
+			}
+		}
+		// The node can also become unreachable after a move was planned.
+		move := &modelv1.TaskMove{Task: tc.tasks(2, running)[0].ID.Bytes(), Node: nodeID(0).Bytes()}
+		tc.edit(2, nil, func(s *modelv1.Service) { orchestrate.MoveTasks(s, []*modelv1.TaskMove{move}, time.Now().UnixNano()) })
+		f.settleFor(time.Minute)
+		tc.wantTasks(1, "ever created after a planned move", tc.tasks(2, anyTask))
+	})
+}
+
+// runWithRoomOnlyOnAnUnreachableNode runs test with the only task of service 1 on node 1. It fills that node, and node 0 is unreachable.
+func runWithRoomOnlyOnAnUnreachableNode(t *testing.T, test func(tc *testCluster, f *fakeAgents, template *modelv1.TaskTemplate)) {
+	t.Helper()
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		template := inNetworks(1)
+		template.Reservations = &modelv1.Resources{MemoryBytes: 1 << 30}
+		tc.network(1, "10.0.1.0/24")
+		tc.giveMemory(2, 1<<30)
+		tc.setUnreachable(true, 0)
+		tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+			t.Networks, t.Reservations = template.GetNetworks(), template.GetReservations()
+		})
+		f.settleFor(time.Minute)
+		tc.wantTasks(1, "on the reachable node", tc.tasks(1, onNode(1, running)))
+		test(tc, f, template)
+	})
+}
+
+func TestASuccessorWaitsInsteadOfGoingToAnUnreachableNode(t *testing.T) {
+	for name, replace := range map[string]func(*testCluster, *modelv1.TaskTemplate){
+		"an update": func(tc *testCluster, template *modelv1.TaskTemplate) {
+			tc.edit(1, template, func(s *modelv1.Service) { s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST })
+		},
+		"a drain": func(tc *testCluster, _ *modelv1.TaskTemplate) { tc.drainFor(1, time.Hour) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWithRoomOnlyOnAnUnreachableNode(t, func(tc *testCluster, f *fakeAgents, template *modelv1.TaskTemplate) {
+				replace(tc, template)
+				f.settleFor(5 * time.Minute)
+				tc.wantTasks(0, "on the unreachable node", tc.tasks(1, onNode(0, anyTask)))
+				tc.wantTasks(1, "still running", tc.tasks(1, onNode(1, running)))
+				want := "it would fit on " + tc.store.Snapshot().Node(nodeID(0)).GetDescription().GetHostname()
+				tc.wantTasks(1, "whose reason names the node", tc.tasks(1, func(t *store.Task) bool { return strings.Contains(t.Reason, want) }))
+				tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
+				f.settleFor(time.Minute)
+				tc.wantTasks(1, "on the repaired node", tc.tasks(1, onNode(0, running)))
+			})
+		})
+	}
+}
+
+func TestAStopFirstUpdateStaysOnTheReachableNode(t *testing.T) {
+	runWithRoomOnlyOnAnUnreachableNode(t, func(tc *testCluster, f *fakeAgents, template *modelv1.TaskTemplate) {
+		tc.edit(1, template, func(s *modelv1.Service) { s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST })
+		f.settleFor(5 * time.Minute)
+		tc.wantTasks(1, "updated there", tc.tasks(1, onNode(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 })))
+	})
+}
+
+func TestADrainSendsATaskToAnUnreachableNodeOnlyAfterItsDeadline(t *testing.T) {
+	runWithRoomOnlyOnAnUnreachableNode(t, func(tc *testCluster, f *fakeAgents, _ *modelv1.TaskTemplate) {
+		tc.drainFor(1, 10*time.Minute)
+		f.settleFor(time.Minute)
+		tc.wantTasks(0, "on the unreachable node before the deadline", tc.tasks(1, onNode(0, anyTask)))
+		f.settleFor(15 * time.Minute)
+		tc.wantTasks(1, "on the unreachable node after it", tc.tasks(1, onNode(0, running)))
+	})
 }

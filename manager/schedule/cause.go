@@ -42,6 +42,7 @@ const (
 	NoDriver          // the node has no working plugin for a cluster volume
 	OtherTopology     // the node does not reach a cluster volume
 	VolumeLimit       // the node has too many cluster volumes
+	Unreachable       // the task would run, but other nodes could not reach it
 )
 
 // Cause returns the reason that an operator must correct first for node to get a task of the group, and its text. If there

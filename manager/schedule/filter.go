@@ -166,6 +166,7 @@ var filters = []*filter{
 		},
 	},
 	replicaLimit,
+	unreachableFilter, // last, so that it refuses only nodes that could run the task
 }
 
 // usedPort returns the first port of the group that another task of the node has, or "".
@@ -243,10 +244,15 @@ func explain(g *Group, nodes []*nodeLoad) (out Outcome) {
 			out.LacksResources = out.LacksResources || f.reserve != nil
 		}
 	}
+	unreachable := slices.IndexFunc(nodes, func(l *nodeLoad) bool { return l.refusal == unreachableFilter })
+	out.FitsOnUnreachable = unreachable >= 0
 	if out.Reason = cmp.Or(g.storageReason(nodes), g.pinReason(nodes)); out.Reason != "" {
 		return out
 	}
 	out.Reason = fmt.Sprintf("no suitable node among %d (%s)", len(nodes), strings.Join(parts, ", "))
+	if out.FitsOnUnreachable {
+		out.Reason += "; it would fit on " + cutCause(nodes[unreachable].Hostname) + ", which is unreachable"
+	}
 	return out
 }
 

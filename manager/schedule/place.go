@@ -17,6 +17,8 @@ type Outcome struct {
 	// LacksResources is true if the end of another task could free enough room. Otherwise only a
 	// change of a node or of the service helps.
 	LacksResources bool
+	// FitsOnUnreachable is true if an unreachable node would take a task that was not placed. See [Group.AllowsUnreachable].
+	FitsOnUnreachable bool
 }
 
 // Place chooses nodes for n tasks of the group and records the tasks on the board. Its
@@ -32,14 +34,11 @@ func (b *Board) Place(g *Group, n int) Outcome {
 			placed = append(placed, node)
 		}
 	}
-	placed = b.placeAmong(g, placed, firstChoice)
+	placed = b.placeAmong(g, placed, false)
 	if len(placed) < n && len(g.LastChoices) > 0 {
 		last := *g
 		last.counted = g.Starting
-		placed = b.placeAmong(&last, placed, lastChoice)
-	}
-	if len(placed) < n && g.NeedsDataPath {
-		placed = b.placeAmong(g, placed, unreachableChoice)
+		placed = b.placeAmong(&last, placed, true)
 	}
 	out := Outcome{}
 	if len(placed) < n {
@@ -49,31 +48,12 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	return out
 }
 
-// A choice ranks the nodes that accept a task. A node gets the task only if all nodes of the earlier choices are full.
-type choice int
-
-const (
-	firstChoice       choice = iota
-	lastChoice               // tasks have failed there
-	unreachableChoice        // the task would run, but other nodes could not reach it
-)
-
-func (l *nodeLoad) choiceFor(g *Group) choice {
-	switch {
-	case l.Unreachable && g.NeedsDataPath:
-		return unreachableChoice
-	case l.failedAt(g) != 0:
-		return lastChoice
-	}
-	return firstChoice
-}
-
-// placeAmong fills placed up to its capacity, with the nodes of one choice.
-func (b *Board) placeAmong(g *Group, placed []id.ID, among choice) []id.ID {
+// placeAmong fills placed up to its capacity, either with the last choices of the group or with the other nodes.
+func (b *Board) placeAmong(g *Group, placed []id.ID, lastChoices bool) []id.ID {
 	root := &branch{}
 	for _, l := range b.nodes {
 		root.count(g, l, 0)
-		if l.choiceFor(g) == among && l.accepts(g, filters) {
+		if (l.failedAt(g) != 0) == lastChoices && l.accepts(g, filters) {
 			root.addNode(g, l, 0)
 		}
 	}

@@ -151,9 +151,9 @@ type Group struct {
 	FeatureLevel uint32
 	// Networks is true if the tasks connect to networks.
 	Networks bool
-	// NeedsDataPath is true if the tasks exchange packets with other nodes. That depends on their networks and on the service, so
-	// GroupOf leaves it false.
-	NeedsDataPath bool
+	// NeedsDataPath is true if the tasks exchange packets with other nodes. Unreachable nodes then refuse them, unless
+	// AllowsUnreachable is true. That is for tasks that have no other place. GroupOf leaves both fields false.
+	NeedsDataPath, AllowsUnreachable bool
 	// UserNamespace is true if the containers have their own user namespace.
 	UserNamespace bool
 	// Encrypted is true if nodes must encrypt the packets of networks. It is a setting of the
