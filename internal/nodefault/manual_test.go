@@ -18,7 +18,7 @@ func TestTheManualListsAllRows(t *testing.T) {
 	t.Parallel()
 	const path = "../../docs/reference/node-faults.md"
 	var table strings.Builder
-	table.WriteString("| Code | Name | Severity | Meaning | New tasks | Next command |\n|---|---|---|---|---|---|\n")
+	table.WriteString("| Code | Name | Severity | Meaning | New tasks that the node gets | Next command |\n|---|---|---|---|---|---|\n")
 	for _, row := range nodefault.Rows() {
 		_, f := nodefaulttest.Example(t, row, now)
 		command := "`" + strings.ReplaceAll(f.Command, nodefaulttest.Name, "NODE") + "`"
