@@ -3,7 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -113,7 +113,10 @@ func (n *Node) removeOutput(ctx context.Context) error {
 	if err := c.process.Stop(ctx); err != nil {
 		return err
 	}
-	return errors.Join(c.FinishRemovals(), os.RemoveAll(filepath.Join(n.cfg.RunDir, "logs")))
+	if err := c.FinishRemovals(); err != nil {
+		return fmt.Errorf("remove the logs of containers: %w", err) // their marks stay for the next log writer
+	}
+	return os.RemoveAll(c.reader.RunDir)
 }
 
 // unsupervisedOutput is the output of a runtime that only removes containers, so no log writer may run.
@@ -121,7 +124,16 @@ type unsupervisedOutput struct{ *containerOutput }
 
 // Remove removes the pipes and the log of a task.
 func (u unsupervisedOutput) Remove(task id.ID) error {
-	return errors.Join(u.containerOutput.Remove(task), u.FinishRemovals())
+	if err := u.containerOutput.Remove(task); err != nil {
+		return err
+	}
+	if u.fault().GetCause() == modelv1.LogDiskFault_CAUSE_HUNG && u.process.IsRunning() {
+		return nil // the log writer removes the log when the disk answers
+	}
+	if err := u.FinishRemovals(); err != nil { // the mark stays, and may be that of another task
+		u.log.Warn("removing the logs of containers failed", slog.Any("err", err))
+	}
+	return nil
 }
 
 // fault returns why the log writer drops the output of containers, or nil.

@@ -169,6 +169,15 @@ func (s *Supervisor) Status() Status {
 	return s.status
 }
 
+// IsRunning reports whether the process runs, also if this supervisor has not adopted it.
+func (s *Supervisor) IsRunning() bool {
+	running, _ := find(s.dir) // a process that cannot be found counts as ended
+	for _, p := range running {
+		p.Release()
+	}
+	return len(running) > 0
+}
+
 // Stop ends the process for good and returns when it has ended. Call it after Run has
 // returned.
 func (s *Supervisor) Stop(ctx context.Context) error {

@@ -55,6 +55,11 @@ func (d *disk) lateOperations() int {
 
 // acquire waits for a slot. It returns false if all slots have operations that hang.
 func (d *disk) acquire() bool {
+	select {
+	case d.slots <- struct{}{}: // the usual case needs no timer
+		return true
+	default:
+	}
 	for d.lateOperations() < maxOperations {
 		select {
 		case d.slots <- struct{}{}:

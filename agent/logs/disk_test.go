@@ -147,7 +147,6 @@ func TestAHungLogStopsNoContainerAndEachLineIsWrittenOrCounted(t *testing.T) {
 			n.awaitFault(hungDisk)
 			if c.exits {
 				container.exit()
-				container.awaitEnd()
 			}
 			if c.openHangs {
 				open()
@@ -165,6 +164,71 @@ func TestAHungLogStopsNoContainerAndEachLineIsWrittenOrCounted(t *testing.T) {
 				return missing > 0 && written+missing == want
 			})
 		})
+	}
+}
+
+func TestAStallLosesNoLineThatFitsInThePipe(t *testing.T) {
+	t.Parallel()
+	const lines = 4000
+	n, task := newHangingNode(t)
+	path := n.hangOn(task)
+	n.write()
+	c := n.start(task)
+	c.print(c.stdout, strings.Repeat(strings.Repeat("z", 99)+"\n", lines))
+	c.print(c.stderr, "last words\n")
+	c.exit()
+	n.awaitFault(hungDisk)
+	pipe, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pipe.Close()
+	var log messages
+	go io.Copy(&log, pipe) // until the pipe is closed
+	var written, missing int
+	n.until("the log accounts for every line", func() bool {
+		written, missing = accountFor(log.String())
+		return written+missing == lines+1
+	})
+	if missing > 0 {
+		t.Errorf("%d lines are missing, want none", missing)
+	}
+}
+
+func TestHalfEmptyPagesStopNoContainerAndNoHangStopsTheWriter(t *testing.T) {
+	t.Parallel()
+	n, task := newHangingNode(t)
+	n.hangOn(task)
+	stop := n.write()
+	c := n.start(task)
+	if err := c.stderr.SetWriteDeadline(time.Now().Add(30 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	for range 1000 { // no two of these lines share a page
+		c.print(c.stderr, strings.Repeat("z", os.Getpagesize()/2)+"\n")
+	}
+	c.exit()
+	if err := n.pipes.Remove(task.ID); err != nil {
+		t.Error(err)
+	}
+	stop()
+}
+
+func TestAMarkStaysUntilItsLogIsGone(t *testing.T) {
+	t.Parallel()
+	n, task := newTestNode(t), id.New()
+	obstacle := filepath.Join(n.logDir(), fileName("web.1."+task.String()), "file") // a directory with a file cannot be removed
+	if err := errors.Join(os.MkdirAll(obstacle, 0o700), n.pipes.Remove(task)); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.pipes.FinishRemovals(); err == nil || n.isEmpty(n.runDir()) {
+		t.Errorf("a failed removal: %v; want an error, and the mark", err)
+	}
+	if err := errors.Join(os.Remove(obstacle), storeFault(n.runDir(), hungDisk)); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.pipes.FinishRemovals(); err != nil || !n.isEmpty(n.logDir()) {
+		t.Errorf("with the fault file of an ended writer: %v; want the log removed", err)
 	}
 }
 

@@ -41,6 +41,8 @@ type keeper struct {
 	lane lane // only run uses it
 	// prepared is true when a probe has given the directory of the logs its group.
 	prepared bool
+	// removalFails is true if the last attempt to remove logs has failed.
+	removalFails bool
 
 	mu         sync.Mutex // guards unfinished
 	unfinished map[id.ID]*unfinishedLog
@@ -109,16 +111,19 @@ func (k *keeper) probe() error {
 	return errors.Join(os.WriteFile(path, make([]byte, probeSize), 0o600), ignoreMissing(os.Remove(path)))
 }
 
-// removeLogs removes the logs that the daemon has marked. The marks stay while the disk hangs.
+// removeLogs removes the logs that the daemon has marked. The marks stay while the disk hangs or fails.
 func (k *keeper) removeLogs(ctx context.Context) {
 	forget := func(task id.ID) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		delete(k.unfinished, task) // the garbage collector closes its file
 	}
-	if err := removeMarkedLogs(&k.lane, k.cfg.RunDir, k.cfg.LogDir, forget); err != nil && !isHang(err) {
-		k.cfg.Log.ErrorContext(ctx, "removing a log failed", slog.Any("err", err))
+	err := removeMarkedLogs(&k.lane, k.cfg.RunDir, k.cfg.LogDir, forget)
+	fails := err != nil && !isHang(err)
+	if fails && !k.removalFails { // once, because each scan tries it
+		k.cfg.Log.ErrorContext(ctx, "removing a log failed, will retry", slog.Any("err", err))
 	}
+	k.removalFails = fails
 }
 
 // notifyRemovals makes the keeper look for marks.

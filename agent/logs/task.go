@@ -29,6 +29,8 @@ const (
 	quietTime = 10 * time.Second
 	// memoryPause is the time between two attempts to get memory for the buffers of a stream.
 	memoryPause = time.Second
+	// hangPause is the time between two checks of the pipes while the disk hangs.
+	hangPause = 20 * time.Millisecond
 )
 
 // texts has buffers for the text of a batch. All tasks share them, because few write at the same time.
@@ -68,7 +70,7 @@ func openTask(dir string, k *keeper) (*taskWriter, error) {
 		t.MaxFiles = DefaultMaxFiles
 	}
 	w := &taskWriter{task: t.ID, dir: dir, log: k.cfg.Log.With(slog.String("task", t.Name)), quiet: cmp.Or(k.cfg.quietTime, quietTime), maxSize: t.MaxSize}
-	w.file = &taskLog{lane: lane{disk: k.disk}, failures: &k.failures, file: logFile{
+	w.file = &taskLog{lane: lane{disk: k.disk}, failures: &k.failures, pause: func() bool { return false }, file: logFile{
 		path: filepath.Join(k.cfg.LogDir, fileName(t.Name)), owner: dir, group: k.group, maxFiles: t.MaxFiles,
 	}}
 	if t.Journal != nil {
@@ -136,6 +138,7 @@ func (w *taskWriter) recover() {
 // run completes what the previous writer left, and writes the output until both streams have ended or
 // ctx ends. It returns true in the first case: the log is complete.
 func (w *taskWriter) run(ctx context.Context) bool {
+	w.file.pause = func() bool { return w.pause(ctx) }
 	w.recover() // not in openTask: a journal that accepts nothing must not delay the other tasks
 	defer context.AfterFunc(ctx, w.wake)()
 	var copying sync.WaitGroup
@@ -144,6 +147,32 @@ func (w *taskWriter) run(ctx context.Context) bool {
 	}
 	copying.Wait()
 	return w.ended.Load() == int32(len(streams))
+}
+
+// pause leaves the output in the pipes for a moment while the disk hangs. It returns false if lines must be dropped instead,
+// because the container could block. It checks both pipes, because one stream that waits also stops the other.
+func (w *taskWriter) pause(ctx context.Context) bool {
+	if ctx.Err() != nil || mayBeFull(w.pipes[0]) || mayBeFull(w.pipes[1]) {
+		return false
+	}
+	time.Sleep(hangPause)
+	return true
+}
+
+// mayBeFull reports whether the next write to a pipe could block. A pipe has a number of pages, and a write that does not fit in
+// the last page begins a new one. So the pages of a full pipe can be half empty, and the first one can be almost read.
+func mayBeFull(pipe *os.File) bool {
+	conn, err := pipe.SyscallConn()
+	if err != nil {
+		return true
+	}
+	full := true
+	_ = conn.Control(func(fd uintptr) { // the pipe is open
+		size, sizeErr := unix.FcntlInt(fd, unix.F_GETPIPE_SZ, 0)
+		waiting, err := unix.IoctlGetInt(int(fd), unix.TIOCINQ)
+		full = sizeErr != nil || err != nil || waiting >= size/2-2*os.Getpagesize()
+	})
+	return full
 }
 
 // wake makes both streams check whether they have ended.
@@ -360,7 +389,7 @@ func (w *taskWriter) writeBatch(stream, length, input int, end bool) {
 
 // resume corrects the header after a hang has ended, because the operation that hung has changed the log since.
 func (w *taskWriter) resume(h *header) {
-	if !w.file.stale || w.file.lane.isBusy() {
+	if !w.file.stale || !w.file.awaitLate() {
 		return
 	}
 	h.dropped -= w.file.writtenLate()

@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// A taskLog is the log of one task on a disk that can hang. Its methods return errHung or errLate instead of waiting for long.
+// A taskLog is the log of one task on a disk that can hang. Its methods return errHung or errLate when pause ends the wait.
 // One goroutine at a time may use it.
 type taskLog struct {
 	lane     lane
@@ -15,12 +15,32 @@ type taskLog struct {
 	stale bool
 	// lateLines is the number of lines that a late append has written or reported as missing, if it succeeds.
 	lateLines int64
+	// pause waits for a moment during a hang. It returns false at once if the caller cannot wait any longer.
+	pause func() bool
 }
 
+// run runs work, and waits for a hung disk for as long as pause allows.
 func (l *taskLog) run(work func() error) error {
 	err := l.lane.run(work)
+	for isHang(err) && l.pause() {
+		if errors.Is(err, errHung) {
+			err = l.lane.run(work)
+		} else if !l.lane.isBusy() {
+			err = l.lane.last.err
+		}
+	}
 	l.stale = l.stale || isHang(err)
 	return err
+}
+
+// awaitLate waits until no operation that was left behind runs. It returns false if pause does not allow that.
+func (l *taskLog) awaitLate() bool {
+	for l.lane.isBusy() {
+		if !l.pause() {
+			return false
+		}
+	}
+	return true
 }
 
 // size opens the file and returns its size.
@@ -68,7 +88,7 @@ func (l *taskLog) writtenLate() (lines int64) {
 
 // close closes the file. If the disk hangs, the garbage collector closes it later.
 func (l *taskLog) close() {
-	_ = l.run(func() error { l.file.close(); return nil }) // only a hang is possible
+	_ = l.lane.run(func() error { l.file.close(); return nil }) // only a hang is possible
 }
 
 // missingLines returns the line that takes the place of dropped ones, without its time.
