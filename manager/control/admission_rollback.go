@@ -37,8 +37,8 @@ func (a *admission) rollBack() error {
 	}
 	name := a.svc.GetSpec().GetName()
 	hint := "change it with: ctl service update " + name
-	if lookup.PreviousRelease(a.tx.Snapshot, a.svc) != 0 { // a rotation has failed
-		hint = "return to its previous release with: " + previousReleaseCommand + name
+	if release := lookup.PreviousRelease(a.tx.Snapshot, a.svc); release != 0 { // a rotation has failed
+		hint = "to return to " + a.describeRevision(release) + ", run: " + previousReleaseCommand + name
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s does not have a previous revision to roll back to", name), hint)
 }
@@ -58,8 +58,9 @@ func (a *admission) rollBackRelease() error {
 	if err != nil {
 		return err
 	}
+	a.warnings = append(a.warnings, fmt.Sprintf("service %s returns to %s", a.name, a.describeRevision(release)))
 	if proto.Equal(template, a.templateOf(a.svc.GetPrevious())) { // the tasks that an unfinished update has not reached stay
-		return a.rollBack()
+		return a.rollBackAsRelease()
 	}
 	// The service has no claims for this release, so its networks can be gone.
 	if err := checkMemberships(a.tx, a.name, template.GetNetworks(), a.running.GetNetworks()); err != nil {
@@ -72,7 +73,23 @@ func (a *admission) rollBackRelease() error {
 	if a.svc.Previous, err = a.putRevision(&modelv1.Revision{Template: template}); err != nil {
 		return err
 	}
+	return a.rollBackAsRelease()
+}
+
+// rollBackAsRelease makes the previous revision the target, and records that for [orchestrate.TargetsPreviousRelease].
+func (a *admission) rollBackAsRelease() error {
+	a.svc.PreviousRelease = a.svc.GetPrevious()
 	return a.rollBack()
+}
+
+// describeRevision returns the number and the image of a revision.
+func (a *admission) describeRevision(number uint64) string {
+	return fmt.Sprintf("revision %d with image %s", number, a.templateOf(number).GetContainer().GetImage())
+}
+
+// hasRejectedPrevious reports whether a rollback has left the previous revision of svc for an earlier release.
+func hasRejectedPrevious(svc *modelv1.Service) bool {
+	return svc.GetPrevious() > svc.GetTarget() || orchestrate.TargetsPreviousRelease(svc) || hasAbandonedCanary(svc)
 }
 
 // hasAbandonedCanary reports whether the previous revision of svc has run only in canaries, which were rolled back. A second
@@ -104,15 +121,15 @@ func (a *admission) withCurrentFiles(release *modelv1.TaskTemplate) (*modelv1.Ta
 // keepPreviousRelease records the previous release when a change keeps the release, as a rotation does, because the change
 // takes the place of the previous revision.
 func (a *admission) keepPreviousRelease() error {
-	if a.svc.GetTarget() == a.old.GetTarget() || a.tx.FeatureLevel() < featurelevel.Sixth {
+	if a.svc.GetTarget() == a.old.GetTarget() || orchestrate.TargetsPreviousRelease(a.svc) || a.tx.FeatureLevel() < featurelevel.Sixth {
 		return nil
 	}
 	a.svc.PreviousRelease = 0
 	if a.old == nil || !filespec.SameRelease(a.running, a.templateOf(a.svc.GetTarget())) {
 		return nil
 	}
-	// Without its number of canaries, a revision that was never promoted would get all slots.
-	if release := lookup.PreviousRelease(a.tx.Snapshot, a.old); release != a.old.GetPrevious() || !hasAbandonedCanary(a.old) {
+	// Weeks after a rollback, nobody expects that the previous release is the one that was rejected.
+	if release := lookup.PreviousRelease(a.tx.Snapshot, a.old); release != a.old.GetPrevious() || !hasRejectedPrevious(a.old) {
 		a.svc.PreviousRelease = release
 	}
 	return nil
@@ -154,11 +171,12 @@ func (a *admission) undoneRotations(target *modelv1.TaskTemplate) (objects []str
 }
 
 func (a *admission) previousReleaseAdvice() string {
+	release := lookup.PreviousRelease(a.tx.Snapshot, a.svc)
 	switch {
 	case a.tx.FeatureLevel() < featurelevel.Sixth:
 		return fmt.Sprintf("from feature level %d on, --previous-release undoes the last release instead", featurelevel.Sixth)
-	case lookup.PreviousRelease(a.tx.Snapshot, a.svc) == 0:
+	case release == 0:
 		return "--previous-release would undo the last release instead, but the managers do not have an earlier one"
 	}
-	return "to return to the previous release with the current data, run: " + previousReleaseCommand + a.name
+	return "to return to " + a.describeRevision(release) + " and the current data, run: " + previousReleaseCommand + a.name
 }

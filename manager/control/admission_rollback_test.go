@@ -84,7 +84,7 @@ func TestAPlainRollbackAfterARotationRestoresTheDataAndSaysSo(t *testing.T) {
 	t.Parallel()
 	for level, advice := range map[uint32]string{
 		featurelevel.Fifth: "from feature level 6 on, --previous-release",
-		featurelevel.Sixth: "ctl service rollback --previous-release web",
+		featurelevel.Sixth: "to return to revision 1 with image ",
 	} {
 		w, web := newReleaseWorld(t, level)
 		w.rotateFor(web, "two")
@@ -147,8 +147,7 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 		"a second time": {func(w *world, web id.ID) {
 			w.rotateFor(web, "two")
 			w.completeRollback(true)
-			w.rotateFor(web, "three")
-		}, "v2 three"},
+		}, "v2 two"},
 		"after a release that added a secret": {func(w *world, web id.ID) {
 			w.secret("other", "x")
 			w.deploy(web, release("v3", "key", "other"))
@@ -167,8 +166,9 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 			t.Parallel()
 			w, web := newReleaseWorld(t, featurelevel.Sixth)
 			c.history(w, web)
-			if got := w.completeRollback(true); got != "" {
-				t.Errorf("warnings %q, want none", got)
+			image := w.View("web").GetTemplate().GetContainer().GetImage()
+			if got := w.completeRollback(true); !strings.HasPrefix(got, "service web returns to revision ") || !strings.HasSuffix(got, image) {
+				t.Errorf("warnings %q, want only the revision and its image", got)
 			}
 			w.wantRelease(c.want)
 		})
@@ -264,6 +264,40 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 		err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.PreviousRelease = true })
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "only a rollback", "")
 	})
+}
+
+func TestARotationDoesNotKeepAReleaseThatWasRolledBack(t *testing.T) {
+	t.Parallel()
+	for _, previousRelease := range []bool{false, true} {
+		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		if previousRelease {
+			w.rotateFor(web, "two")
+		}
+		w.completeRollback(previousRelease)
+		w.rotateFor(web, "three")
+		_, err := w.tryRollback(true)
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "do not have a previous release", "ctl service update")
+	}
+}
+
+func TestAnUpdateDuringARollbackFallsBackToTheEarlierRelease(t *testing.T) {
+	t.Parallel()
+	for _, previousRelease := range []bool{false, true} {
+		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		if previousRelease {
+			w.rotateFor(web, "two")
+		} else { // the second plain rollback leads forward, to v2
+			w.completeRollback(false)
+		}
+		if _, err := w.tryRollback(previousRelease); err != nil {
+			t.Fatal(err)
+		}
+		w.replaceTemplate(web, release("v3", "key"))
+		snap := w.snapshot()
+		if got := snap.Revision(web, snap.Service(web).GetPrevious()).GetTemplate().GetContainer().GetDir(); got != "/v1" {
+			t.Errorf("previous release %t: a failed update returns to %s, want /v1", previousRelease, got)
+		}
+	}
 }
 
 func TestTheRollbackOfACanaryToTheCurrentDataReplacesAllTasks(t *testing.T) {

@@ -23,12 +23,18 @@ func Revise(s *modelv1.Service, revision uint64, now int64) {
 	if s.GetTarget() == s.GetCurrent() {
 		s.Canaries = 0
 	}
-	if s.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED && s.GetTarget() < s.GetCurrent() {
+	if s.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED && (s.GetTarget() < s.GetCurrent() || TargetsPreviousRelease(s)) {
 		s.Current = s.GetTarget() // the operator has left the newer one, so a failed update must not return to it
 	}
 	s.Previous, s.Target, s.Moves = s.GetCurrent(), revision, nil
 	s.Update = &modelv1.UpdateStatus{
 		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: "update in progress"}
+}
+
+// TargetsPreviousRelease reports whether a rollback to the previous release has chosen the target of s. That target is usually a
+// copy with the highest number, so its number does not show that it is the older release.
+func TargetsPreviousRelease(s *modelv1.Service) bool {
+	return s.GetPreviousRelease() != 0 && s.GetPreviousRelease() == s.GetTarget()
 }
 
 // RollBack makes the previous revision the target of s, which the caller must own. A

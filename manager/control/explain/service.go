@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -164,7 +165,9 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 		e.add(rankWaiting, fmt.Sprintf("%s: %s for %s", name, u.GetMessage(), e.duration(u.GetStartedAt())), "ctl service ps "+name, e.progress(svc, tasks)...)
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		e.add(rankNoted, fmt.Sprintf("%s: it was rolled back %s ago", name, e.duration(u.GetCompletedAt())), "ctl service ps --no-trunc "+name,
-			e.failureText(e.lastFailure(svc, func(t *store.Task) bool { return t.Revision > svc.GetTarget() })))
+			e.failureText(e.lastFailure(svc, func(t *store.Task) bool {
+				return t.Revision > svc.GetTarget() || orchestrate.TargetsPreviousRelease(svc) && t.Revision == svc.GetPrevious()
+			})))
 	}
 }
 
