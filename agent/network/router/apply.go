@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/network/check"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/id"
@@ -48,7 +49,7 @@ const tcpTimeoutClose = "netfilter/nf_conntrack_tcp_timeout_close"
 // apply compares all objects of the kernel with the plan, and corrects them. It returns the result for each connected task.
 func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, error) {
 	s := c.avoiding
-	r.ipv6Err = nil
+	r.ipv6Err, r.tunnelErr = nil, nil
 	if !s.NeedsRouter() {
 		return nil, r.Remove(ctx)
 	}
@@ -104,11 +105,16 @@ func (r *Router) correct(ctx context.Context, c *comparison, host, router *kerne
 	}
 	results, err := r.connect(ctx, host, router, want)
 	if err == nil {
+		if r.tunnelErr != nil {
+			ipv6 = withoutOtherRouters(ipv6)
+		}
 		r.ipv6Err = r.connectIPv6(host, router, want.Containers, ipv6)
 		r.hasIPv6 = len(r.firewall.Content()) > 1 && len(ipv6.Routes) > 0
+	}
+	if err == nil && r.tunnelErr == nil {
 		err = r.record(router, next, c.Index)
 	}
-	if err == nil && errors.Join(slices.Collect(maps.Values(results))...) == nil {
+	if err == nil && r.tunnelErr == nil && errors.Join(slices.Collect(maps.Values(results))...) == nil {
 		r.last, r.target, r.compared = next, c.Target, compared
 	}
 	return results, errors.Join(err, r.cleanUpAll(host, router, want, next.Underlay, gone))
@@ -283,14 +289,16 @@ func (r *Router) create(host *kernel) (*kernel, error) {
 	return router, nil
 }
 
-// connect changes the links, and adds the routes.
+// connect changes the links, and adds the routes. If the links to other routers fail, it sets tunnelErr and does the rest.
 func (r *Router) connect(ctx context.Context, host, router *kernel, want plan.Objects) (map[id.ID]error, error) {
-	err := r.connectRouters(ctx, host, router, want)
-	if errors.Is(err, unix.EADDRINUSE) {
-		err = fmt.Errorf("%w: %s", err, check.PortHint)
-	}
-	if err != nil {
+	if err := r.removeVXLAN(ctx, router, want); err != nil { // the former link may send packets without encryption
 		return nil, err
+	}
+	if r.tunnelErr = r.connectRouters(ctx, host, router, want); r.tunnelErr != nil {
+		want = withoutOtherRouters(want)
+	}
+	if errors.Is(r.tunnelErr, unix.EADDRINUSE) {
+		r.tunnelErr = fmt.Errorf("%w: %s", r.tunnelErr, check.PortHint)
 	}
 	results, err := connectContainers(router, want.Containers, r.TaskNamespace)
 	if err != nil {
@@ -302,6 +310,18 @@ func (r *Router) connect(ctx context.Context, host, router *kernel, want plan.Ob
 	}
 	return results, router.addRoutes(want, have)
 }
+
+// withoutOtherRouters returns o without the objects that need the links to other routers.
+func withoutOtherRouters(o plan.Objects) plan.Objects {
+	leadsThere := func(link string) bool { return link == overlay.VXLANLink || link == overlay.WireGuardLink }
+	o.Tunnels, o.Routes, o.Neighbours = nil, maps.Clone(o.Routes), maps.Clone(o.Neighbours)
+	maps.DeleteFunc(o.Routes, func(_ plan.RouteKey, to plan.Hop) bool { return leadsThere(to.Link) })
+	maps.DeleteFunc(o.Neighbours, func(n plan.Neighbour, _ overlay.HardwareAddr) bool { return leadsThere(n.Link) })
+	return o
+}
+
+// TunnelError returns why the last update could not set up the links to other nodes, or nil. It has still connected the containers.
+func (r *Router) TunnelError() error { return r.tunnelErr }
 
 // routerException lets the packets of containers pass.
 var routerException = nftables.Exception{Link: plan.HostLink, Comment: "skep"}

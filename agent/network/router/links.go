@@ -87,11 +87,8 @@ func (k *kernel) enlarge(name string, mtu int) error {
 }
 
 // connectRouters creates, changes or deletes the links to the other routers. They are in the router,
-// and their packets leave through the host.
+// and their packets leave through the host. The caller has called removeVXLAN.
 func (r *Router) connectRouters(ctx context.Context, host, router *kernel, want plan.Objects) error {
-	if err := r.removeVXLAN(ctx, router, want); err != nil {
-		return err
-	}
 	if err := r.connectWireGuard(ctx, host, router, want.WireGuard, want.VXLAN); err != nil {
 		return err
 	}

@@ -109,6 +109,8 @@ type Router struct {
 	ipv6Failed      time.Time
 	// ipv6Err is why the last apply has failed over IPv6. Connections over IPv4 do not depend on that.
 	ipv6Err error
+	// tunnelErr is the result of TunnelError.
+	tunnelErr error
 	// hasIPv6 is true if containers of this host can have IPv6 addresses.
 	hasIPv6 bool
 	// ipv6Links contains the containers that have IPv6 addresses; nil: unknown.
