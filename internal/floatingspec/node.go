@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -45,7 +46,7 @@ func IsUp(n *modelv1.Node) bool {
 // no preferred node is one.
 func IsLastResort(n *modelv1.Node) bool {
 	return n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN || sickness.OfNode(n.GetStatus()) == sickness.Disk ||
-		n.GetStatus().GetDataPathFault().GetUnreachable()
+		nodefault.IsUnreachable(n)
 }
 
 // IsPreferred reports whether a node is up and no last resort.

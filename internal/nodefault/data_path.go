@@ -21,7 +21,7 @@ var dataPathRows = []*Row{
 		Code: Unreachable, Severity: Critical, Name: "unreachable",
 		Meaning: "The node sends heartbeats, but most other nodes cannot reach it on the data path.",
 		Effect:  LastChoiceWithNetworks, Refusal: Refusal{"is unreachable for other nodes", "are unreachable for other nodes"},
-		applies: func(in Input) bool { return in.status().GetDataPathFault().GetUnreachable() },
+		applies: func(in Input) bool { return IsUnreachable(in.Node) },
 		describe: func(in Input) Details {
 			fault, repair := in.status().GetDataPathFault(), openDataPath
 			if fault.GetCause() != "" {
@@ -52,6 +52,9 @@ var dataPathRows = []*Row{
 		},
 	},
 }
+
+// IsUnreachable reports whether the fault [Unreachable] applies to n.
+func IsUnreachable(n *modelv1.Node) bool { return n.GetStatus().GetDataPathFault().GetUnreachable() }
 
 func unreachableText(fault *modelv1.DataPathFault) string {
 	const text = "other nodes cannot reach it on the data path"
