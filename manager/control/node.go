@@ -13,12 +13,14 @@ import (
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -34,9 +36,25 @@ func (s *Server) nodeView(snap *store.Snapshot, n *modelv1.Node) *controlv1.Node
 	x := idOf(n.GetId())
 	view := &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self, Manager: s.managerStatus(snap, x)}
 	if snap.IsForTeams() { // the description names the volumes of all teams
-		return discoveredNode(view)
+		view = discoveredNode(view)
+		if isolatesTasks(snap, n) { // without the cause
+			view.Node.Status.DataPathFault = &modelv1.DataPathFault{Unreachable: true}
+		}
 	}
 	return view
+}
+
+// isolatesTasks reports whether n is unreachable, and runs a task of the snapshot that needs other nodes.
+func isolatesTasks(snap *store.Snapshot, n *modelv1.Node) bool {
+	if !nodefault.IsUnreachable(n) {
+		return false
+	}
+	for t := range snap.TasksByNode(idOf(n.GetId())) {
+		if t.HoldsReplica() && reconcile.NeedsDataPath(snap, t) {
+			return true
+		}
+	}
+	return false
 }
 
 // managerStatus returns the state of a node as a member of the raft group, or nil if it is none.

@@ -1,8 +1,11 @@
 package summary
 
 import (
+	"slices"
+
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // withCriticalFault adds the fault of a node that answers but can make requests fail. The fault comes first, unless a node is
@@ -21,6 +24,31 @@ func withCriticalFault(l Lines, s *state.Swarm) Lines {
 		rest = sentences(l.First, l.Second)
 	}
 	return Lines{Level: Attention, Faulty: n, First: period(f.Sentence()), Second: sentences(NextStep(*f), moreFaultyNodes(s), rest)}
+}
+
+// withUnreachableTasks tells the user of teams, who sees no faults of nodes, that other nodes do not reach one with the team's tasks.
+func withUnreachableTasks(l Lines, s *state.Swarm) Lines {
+	if !s.InTeams || s.Contact != state.Live {
+		return l
+	}
+	for _, n := range state.Where(s.Nodes, func(n *state.Node) bool { return !n.Missed() && nodefault.IsUnreachable(n.GetNode()) }) {
+		runsThere := func(slot *state.Slot) bool {
+			return slot.Node == n && slot.State() == taskstate.Running
+		}
+		services := state.Where(s.Services, func(svc *state.Service) bool { return slices.ContainsFunc(svc.Slots, runsThere) })
+		if len(services) == 0 {
+			continue
+		}
+		names := Names(services, func(svc *state.Service) string { return svc.Name })
+		text := n.Name + " runs tasks of " + List(names) + ", but is not reachable from other nodes."
+		const next = "Ask an admin to repair the node."
+		if l.Level == Fine {
+			return Lines{Level: Attention, First: text, Second: next}
+		}
+		l.Second = sentences(l.Second, text, next)
+		break
+	}
+	return l
 }
 
 // worstFault returns the most severe fault of the nodes that answer, and its node. Both are nil if no such node has a fault.

@@ -48,7 +48,7 @@ type Lines struct {
 
 // Swarm returns the first two lines about a swarm.
 func Swarm(s *state.Swarm) Lines {
-	return withRotation(withUnheldAddresses(withCriticalFault(worst(s), s), s), s)
+	return withRotation(withUnheldAddresses(withUnreachableTasks(withCriticalFault(worst(s), s), s), s), s)
 }
 
 // withUnheldAddresses puts the floating addresses that lack a holder first. Without a leader, the reports of nodes are out of date.

@@ -128,6 +128,8 @@ func (e *explainer) reason(t *store.Task) reason {
 		return e.onlyLoopback(t)
 	case t.Observed < taskstate.Running:
 		return e.starting(t)
+	case e.unreachable(t).text != "":
+		return e.unreachable(t)
 	}
 	if count, last := e.preview.Failures(t); count > 0 && last.CreatedIndex < t.CreatedIndex { // a later one is a successor
 		command := e.errorCommand(last)
