@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -64,9 +65,25 @@ func (agg *aggregator) describeClaim(node id.ID, l *dispatchv1.Liveness, r *live
 		l.Description, l.Conditions = c.description, c.conditions
 	}
 	r.description, r.conditions = l.GetDescription(), l.GetConditions()
-	holder := cmp.Or(ls.description, agg.cfg.Store.Snapshot().Node(node).GetDescription())
-	r.otherAddress = l.GetDescription().GetAddress() != holder.GetAddress()
+	snap := agg.cfg.Store.Snapshot()
+	holder := cmp.Or(ls.description, snap.Node(node).GetDescription())
+	r.otherAddress = hostsDiffer(r.description.GetAddress(), holder.GetAddress()) ||
+		hostsDiffer(observedHost(r.address), observedHost(ls.status.GetObservedAddress()))
+	r.exclusiveMayRun = mayRunExclusiveTask(snap, node)
 	r.fromLeader = node == agg.cfg.Self && bytes.Equal(r.boot, agg.cfg.Hello().GetBoot())
+}
+
+// hostsDiffer reports whether two hosts are known and not the same. For example, a machine has no description until its
+// container runtime answers.
+func hostsDiffer(a, b string) bool { return a != "" && b != "" && a != b }
+
+// observedHost returns the host from which a session came, or "" if that does not tell machines apart.
+func observedHost(address string) string {
+	host := rpc.HostOf(address)
+	if ip, err := netip.ParseAddr(host); err != nil || ip.IsLoopback() {
+		return ""
+	}
+	return host
 }
 
 // holderAnswers reports whether the holder keeps the identity against the claim r. The more a claim looks like that of a
@@ -76,23 +93,26 @@ func (l *leases) holderAnswers(ls *lease, r livenessReport) bool {
 	switch {
 	case r.fromLeader: // raft has already chosen this machine
 		return false
+	case r.otherAddress && r.exclusiveMayRun: // the machine would report the task as ended, and its successor would start
+		return true
 	case ls.isKnownClone(r): // it must not take over with old data each time that the original restarts
 		return silence < cloneWaitTicks
 	case r.otherAddress:
-		return ls.state != modelv1.NodeState_NODE_STATE_DOWN && (silence < l.leaseTicks || l.tickCount < ls.aliveUntil)
+		return ls.state != modelv1.NodeState_NODE_STATE_DOWN && (silence < l.leaseOf(ls.status) || l.tickCount < ls.aliveUntil)
 	default: // almost always a restart
 		return ls.live && ls.state == modelv1.NodeState_NODE_STATE_READY
 	}
 }
 
-// isKnownClone reports whether the machine of r has run at the same time as a holder. That does not matter any more if the
-// machine has a newer certificate, for example because an operator has accepted it.
+// isKnownClone reports whether the machine of r has run at the same time as a holder. After a reboot, only its address shows
+// that. It does not matter any more if the machine has a newer certificate, for example because an operator has accepted it.
 func (l *lease) isKnownClone(r livenessReport) bool {
 	if r.certGeneration > l.status.GetShown() {
 		return false
 	}
-	c := l.claimant(r.boot)
-	return c != nil && c.isClone || bytes.Equal(r.boot, l.status.GetTwinBoot())
+	c, host := l.claimant(r.boot), observedHost(r.address)
+	atCloneAddress := host == observedHost(l.status.GetTwinAddress()) && hostsDiffer(host, observedHost(l.status.GetObservedAddress()))
+	return c != nil && c.isClone || bytes.Equal(r.boot, l.status.GetTwinBoot()) || atCloneAddress
 }
 
 // refuseClaim remembers the machine of r, and adds it to the status once it is known as a clone. That needs a heartbeat of
@@ -107,6 +127,9 @@ func (l *leases) refuseClaim(ls *lease, r livenessReport) {
 		ls.claimants = append(ls.claimants[max(0, len(ls.claimants)+1-maxClaimants):], c)
 	}
 	c.isClone = c.isClone || ls.lastHeartbeat >= c.firstClaim+l.leaseTicks/2
+	if !ls.isKnownClone(r) {
+		ls.claimedUntil = l.tickCount + l.leaseTicks/2 // covers the pause between two sessions of the machine
+	}
 	named := ls.status.GetTwinBoot()
 	replaces := !bytes.Equal(named, r.boot) && l.tickCount-ls.lastCloneClaim >= l.leaseTicks/2 // for example after a reboot of the clone
 	if c.isClone && (len(named) == 0 || replaces) {

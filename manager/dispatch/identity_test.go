@@ -102,12 +102,14 @@ func TestAnotherBootWaitsOnlyWhileTheHolderMayAnswer(t *testing.T) {
 		"the same address at a new leader":        {nextLeaderOf, claimOf("boot-2", false), 0},
 		"a new address after a shutdown":          {end(modelv1.Farewell_FAREWELL_HOST_DOWN), claimOf("boot-2", true), 0},
 		"a new address after a broken session":    {end(0), claimOf("boot-2", true), lease},
-		"a new address after a stopped daemon":    {end(modelv1.Farewell_FAREWELL_RESTARTING), claimOf("boot-2", true), lease},
+		"a new address after a stopped daemon":    {end(modelv1.Farewell_FAREWELL_RESTARTING), claimOf("boot-2", true), restartGrace},
+		"the same address after a stopped daemon": {end(modelv1.Farewell_FAREWELL_RESTARTING), claimOf("boot-2", false), 0},
 		"a new address at a new leader":           {nextLeaderOf, claimOf("boot-2", true), lease},
 		"after a boot without a heartbeat":        {onlyOpened, claimOf("boot-2", true), lease},
 		"the machine of the leader":               {nextLeaderOf, leader, 0},
 		"a known clone":                           {known, claimOf("boot-2", true), clusterspec.CloneWait},
 		"a known clone at a new leader":           {func(l *leases) *leases { return nextLeaderOf(known(l)) }, claimOf("boot-2", false), clusterspec.CloneWait},
+		"a known clone after its reboot":          {known, claimOf("boot-3", true), clusterspec.CloneWait},
 		"a known clone with a newer certificate":  {known, renewed, lease},
 	} {
 		l := leasesOf(1)
@@ -117,6 +119,61 @@ func TestAnotherBootWaitsOnlyWhileTheHolderMayAnswer(t *testing.T) {
 		if s := l.nodes[nodeN(1)].status; got != tt.want || s.GetRebootedAt() == 0 || len(s.GetTwinBoot()) > 0 {
 			t.Errorf("%s: accepted after %v with the status %v; want after %v, as a reboot and without a clone", name, got, s, tt.want)
 		}
+	}
+}
+
+func TestAClaimIsFromAnotherAddressOnlyIfThatIsKnown(t *testing.T) {
+	t.Parallel()
+	described := func(address string) *modelv1.NodeDescription { return &modelv1.NodeDescription{Address: address} }
+	for name, tt := range map[string]struct {
+		description *modelv1.NodeDescription
+		observed    string
+		want        bool
+	}{
+		"the same addresses":               {described("192.0.2.1"), "10.0.0.1:2", false},
+		"no description yet":               {nil, "10.0.0.1:2", false},
+		"at the manager of its own host":   {described("192.0.2.1"), "127.0.0.1:2", false},
+		"another advertised address":       {described("192.0.2.2"), "10.0.0.1:2", true},
+		"another observed address":         {described("192.0.2.1"), "10.0.0.2:2", true},
+		"another one, without description": {nil, "10.0.0.2:2", true},
+	} {
+		agg := newAggregator(Config{Store: newReplica(t).Store, Raft: &fakeRaft{}})
+		agg.leases.nodes[nodeN(2)] = &lease{
+			status: &modelv1.NodeStatus{Boot: []byte("boot-1"), ObservedAddress: "10.0.0.1:1"}, description: described("192.0.2.1"),
+		}
+		r := livenessReport{boot: []byte("boot-2"), address: tt.observed}
+		if agg.describeClaim(nodeN(2), &dispatchv1.Liveness{Description: tt.description}, &r); r.otherAddress != tt.want {
+			t.Errorf("%s: another address = %v, want %v", name, r.otherAddress, tt.want)
+		}
+	}
+}
+
+func TestANodeIsNotDownWhileItsNextBootWaits(t *testing.T) {
+	t.Parallel()
+	l := leasesOf(1)
+	l.handle(heartbeatOf(1, 7), epoch)
+	for name, l := range map[string]*leases{"the first leader": l, "the next": nextLeaderOf(l)} {
+		for !l.handle(claimOf("boot-2", true), epoch) {
+			if l.tick(epoch); l.stateOf(1) == down {
+				t.Fatalf("%s: the node is DOWN after %d ticks, while its claim waits", name, l.tickCount)
+			}
+		}
+	}
+}
+
+func TestAKnownCloneOrAnAbandonedClaimDoesNotKeepANodeAlive(t *testing.T) {
+	t.Parallel()
+	const lease = 10 * time.Second
+	l := leasesOf(1)
+	sendFor(t, l, lease, heartbeatOf(1, 7), claimOf("boot-2", true))
+	if sendFor(t, l, lease, claimOf("boot-2", true)); l.stateOf(1) != down {
+		t.Errorf("state after a lease with only a clone = %v, want DOWN", l.stateOf(1))
+	}
+	l = leasesOf(1)
+	l.handle(heartbeatOf(1, 7), epoch)
+	sendFor(t, l, lease-time.Second, claimOf("boot-2", true))
+	if sendFor(t, l, lease/2); l.stateOf(1) != down {
+		t.Errorf("state half a lease after the last claim = %v, want DOWN", l.stateOf(1))
 	}
 }
 
@@ -200,6 +257,9 @@ func TestACloneGetsNothingAndReportsNothingAtAnyManager(t *testing.T) {
 		for _, at := range []*manager{leader, follower} {
 			req := opening(2)
 			req.Open.Hello.Boot = []byte("clone")
+			if at == follower { // this clone has run a manager of its own
+				req.Open.History, req.Open.Index = r.Snapshot().Cluster().GetHistory(), 1_000_000
+			}
 			req.Reports = &dispatchv1.Reports{Sequence: 1, Reports: []*dispatchv1.TaskReport{{Task: task.GetId(), Status: &modelv1.TaskStatus{State: modelv1.TaskState_TASK_STATE_FAILED}}}}
 			clones = append(clones, at.open(ctx, t, 1, req))
 		}

@@ -46,8 +46,10 @@ type livenessReport struct {
 	// The following fields are set only for a claim, see identity.go.
 	description *modelv1.NodeDescription
 	conditions  *dispatchv1.NodeConditions
-	// otherAddress means that the machine advertises another address than the holder.
+	// otherAddress means that the machine advertises another address than the holder, or connects from another one.
 	otherAddress bool
+	// exclusiveMayRun means that the holder may still have a lease for a task of an exclusive service.
+	exclusiveMayRun bool
 	// fromLeader means that this leader runs on the machine.
 	fromLeader bool
 }
@@ -83,6 +85,9 @@ type lease struct {
 	allowedTicks  int
 	// aliveUntil is the tick before which the node is not Down, see handleOlder.
 	aliveUntil int
+	// claimedUntil is the tick before which the node is not Down, because its host has probably restarted and waits
+	// for the identity. Unlike aliveUntil, it does not make that wait longer.
+	claimedUntil int
 	// claimants are the other machines that have asked for the identity of the node, oldest first.
 	claimants []*claimant
 	// lastCloneClaim is the tick of the last message of the clone that the status names.
@@ -155,13 +160,17 @@ func (l *leases) add(node id.ID, status *modelv1.NodeStatus) {
 	if status == nil {
 		status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN}
 	}
-	allowed := l.leaseTicks
-	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
-		allowed = max(l.leaseTicks, l.graceTicks)
-	}
-	ls := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: allowed, lastCloneClaim: l.tickCount, openedSince: never}
+	ls := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: l.leaseOf(status), lastCloneClaim: l.tickCount, openedSince: never}
 	l.nodes[node] = ls
 	l.scheduleCheck(ls)
+}
+
+// leaseOf returns the lease of a node with this status, without an extension by the mass failure guard.
+func (l *leases) leaseOf(status *modelv1.NodeStatus) int {
+	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
+		return max(l.leaseTicks, l.graceTicks)
+	}
+	return l.leaseTicks
 }
 
 // remove removes a deleted node.
@@ -299,7 +308,7 @@ func (l *leases) endSession(ls *lease, r livenessReport, now time.Time) {
 	switch r.farewell {
 	case modelv1.Farewell_FAREWELL_RESTARTING:
 		status.Message = "daemon restarting"
-		ls.lastHeartbeat, ls.allowedTicks = l.tickCount-int(r.age/leaseTick), max(l.leaseTicks, l.graceTicks)
+		ls.lastHeartbeat, ls.allowedTicks = l.tickCount-int(r.age/leaseTick), l.leaseOf(status)
 	case modelv1.Farewell_FAREWELL_LEAVING:
 		status.State, status.Message = modelv1.NodeState_NODE_STATE_DOWN, "node has left the swarm"
 	case modelv1.Farewell_FAREWELL_HOST_DOWN:
@@ -333,7 +342,7 @@ func (l *leases) tick(now time.Time) (deferred int) {
 			expiring++
 			l.markUnknown(ls, now)
 		}
-		if unheard >= ls.allowedTicks && l.tickCount >= ls.aliveUntil {
+		if unheard >= ls.allowedTicks && l.tickCount >= max(ls.aliveUntil, ls.claimedUntil) {
 			due = append(due, ls)
 		}
 	}

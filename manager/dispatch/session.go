@@ -177,7 +177,7 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	if !s.cfg.Raft.InContact() {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "open session of node %s: this manager is out of contact with the quorum", caller.Node), "the agent tries the other managers automatically")
 	}
-	if end := s.catchUp(ctx, open); end != nil {
+	if end := s.catchUp(ctx); end != nil {
 		return stream.Send(&dispatchv1.SessionResponse{End: end})
 	}
 	if s.cfg.Store.Snapshot().Cluster().GetFips() && !open.GetHello().GetFips() {
@@ -193,6 +193,10 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	if end := s.awaitIdentity(ctx, sess); end != nil {
 		return stream.Send(&dispatchv1.SessionResponse{End: end})
 	}
+	// This check follows the claim, because a clone that has run a manager of its own can be ahead too.
+	if end := checkIndex(s.cfg.Store.Snapshot(), open); end != nil {
+		return stream.Send(&dispatchv1.SessionResponse{End: end})
+	}
 	if why := s.sessions.begin(sess); why != "" {
 		return stream.Send(&dispatchv1.SessionResponse{End: &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: why}})
 	}
@@ -205,9 +209,8 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 }
 
 // catchUp waits until this replica has all entries that were committed before the call.
-// It returns an error message for the agent if that fails, or if the agent has applied a
-// newer index.
-func (s *Server) catchUp(ctx context.Context, open *dispatchv1.Open) *dispatchv1.SessionEnd {
+// It returns an error message for the agent if that fails.
+func (s *Server) catchUp(ctx context.Context) *dispatchv1.SessionEnd {
 	if s.cfg.Raft.LeftBehind() {
 		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND, Message: hungDisk}
 	}
@@ -216,7 +219,11 @@ func (s *Server) catchUp(ctx context.Context, open *dispatchv1.Open) *dispatchv1
 	if err := s.cfg.Raft.Barrier(ctx); err != nil {
 		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND, Message: fmt.Sprintf("this manager cannot confirm that its state is current: %v", err)}
 	}
-	snap := s.cfg.Store.Snapshot()
+	return nil
+}
+
+// checkIndex returns an error message for an agent that has applied a newer index than that of snap, and otherwise nil.
+func checkIndex(snap *store.Snapshot, open *dispatchv1.Open) *dispatchv1.SessionEnd {
 	if string(open.GetHistory()) == string(snap.Cluster().GetHistory()) && snap.Index() < open.GetIndex() {
 		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND,
 			Message: fmt.Sprintf("this manager is at index %d, the node has applied %d", snap.Index(), open.GetIndex())}
