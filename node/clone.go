@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -24,7 +25,12 @@ const (
 	// questions.
 	originalTimeout  = 2 * time.Second
 	originalInterval = 2 * time.Second
+	// originalWatchInterval is that pause while the manager of this machine runs.
+	originalWatchInterval = 5 * time.Second
 )
+
+// errOriginalAnswers ends a manager that has started although its machine is a clone.
+var errOriginalAnswers = errors.New("this manager already runs on another machine")
 
 // A cloneSuspicion says why this machine may be a clone of another one. Until the managers accept such a machine, it
 // starts no task and does not restore its network, which has the WireGuard key and the floating addresses of the original.
@@ -42,6 +48,8 @@ type cloneSuspicion struct {
 	refusedNow bool
 	// originalAnswers is true while the manager of this node runs on another machine at Address.
 	originalAnswers bool
+	// selfAcceptedAt is the time at which this machine, as the only manager, has accepted itself. It is zero before that.
+	selfAcceptedAt time.Time
 	// restoreNetwork restores the network from the journal. It is nil if nothing was withheld.
 	restoreNetwork func()
 }
@@ -58,6 +66,16 @@ func (s cloneSuspicion) proof() string {
 			`shut it down, or run "ctl swarm leave --force" here`, s.Address)
 	}
 	return ""
+}
+
+// renewalObstacle returns why this machine must not request a certificate, or "". The new certificate of a clone would
+// supersede that of the original. A suspicion alone does not stop the only manager, which asks only itself, or a node that
+// needs a new certificate before it can get a session.
+func (s cloneSuspicion) renewalObstacle(alone, expired bool) string {
+	if proof := s.proof(); proof != "" || !s.exists() || alone || expired {
+		return proof
+	}
+	return "this machine may be a clone, and the managers have not accepted it yet"
 }
 
 // suspectClone sets the suspicion with which a membership starts. It must run before the address of the node is updated.
@@ -129,8 +147,8 @@ func (mem *member) addressIsBackLocked() {
 	}
 }
 
-// onAccepted ends the suspicion, because a manager has given this machine a session. The only manager also accepts itself
-// while it has no address, and could then not ask the original. So its suspicion lasts until it has an address.
+// onAccepted ends the suspicion, because a manager has given this machine a session. The only manager accepts itself even
+// if it is a clone, so watchOriginal ends its suspicion. That can begin only when the machine has an address.
 func (mem *member) onAccepted() {
 	if !mem.currentSuspicion().exists() {
 		return
@@ -138,8 +156,12 @@ func (mem *member) onAccepted() {
 	alone := !mem.hasOthers()
 	mem.mu.Lock()
 	defer mem.mu.Unlock()
-	if !alone || mem.addressErr == nil {
+	switch s := mem.suspicion; {
+	case !alone:
 		mem.endSuspicionLocked()
+	case s.exists() && mem.addressErr == nil && !s.originalAnswers && s.selfAcceptedAt.IsZero():
+		mem.suspicion = cloneSuspicion{Address: s.Address, selfAcceptedAt: time.Now()}
+		mem.node.saveSuspicion(mem.suspicion)
 	}
 }
 
@@ -164,18 +186,15 @@ func (mem *member) onRefusedAsClone(reason string) {
 // the only manager would lead a second swarm with the same keys. The function returns when ctx ends, when the managers
 // accept this machine, or when the original has never answered or not for a long time.
 func (mem *member) waitWhileOriginalAnswers(ctx context.Context) {
-	defer mem.setOriginalAnswers(false)
+	defer mem.setOriginalAnswers(ctx, false)
 	var answeredAt time.Time
-	if mem.currentSuspicion().refusedNow { // only the daemon has restarted, perhaps while the original restarts too
+	if mem.currentSuspicion().proof() != "" { // the original has answered before, and may be restarting now
 		answeredAt = time.Now()
 	}
 	for s := mem.currentSuspicion(); s.exists(); s = mem.currentSuspicion() {
 		if mem.answersAt(ctx, s.Address) {
-			if !s.originalAnswers {
-				mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this machine is a clone of a running manager, so its manager does not start", slog.String("original", s.Address))
-			}
 			answeredAt = time.Now()
-			mem.setOriginalAnswers(true)
+			mem.setOriginalAnswers(ctx, true)
 		} else if answeredAt.IsZero() || time.Since(answeredAt) >= clusterspec.CloneWait {
 			return
 		}
@@ -185,10 +204,44 @@ func (mem *member) waitWhileOriginalAnswers(ctx context.Context) {
 	}
 }
 
-func (mem *member) setOriginalAnswers(answers bool) {
+// watchOriginal runs beside the manager, because a clone may not have reached the original at its start. It returns
+// errOriginalAnswers if the original answers. It ends the suspicion if that does not happen within clusterspec.CloneWait after
+// the only manager has accepted itself.
+func (mem *member) watchOriginal(ctx context.Context) error {
+	for mem.currentSuspicion().exists() && wait.Sleep(ctx, originalWatchInterval) {
+		switch s := mem.currentSuspicion(); {
+		case s.selfAcceptedAt.IsZero():
+		case time.Since(s.selfAcceptedAt) >= clusterspec.CloneWait:
+			mem.mu.Lock()
+			mem.endSuspicionLocked()
+			mem.mu.Unlock()
+		case mem.answersAt(ctx, s.Address) && !mem.isReachedAt(s.Address):
+			mem.setOriginalAnswers(ctx, true)
+			return errOriginalAnswers
+		}
+	}
+	return nil
+}
+
+// isReachedAt reports whether an address leads to this machine, whose own manager then answers there.
+func (mem *member) isReachedAt(address string) bool {
+	return address == mem.advertised() || interfaceOf(mem.node.addresses(), endpoint{advertise: address}) != ""
+}
+
+// setOriginalAnswers also takes the network down if the original answers. The manager of this machine may have started it.
+func (mem *member) setOriginalAnswers(ctx context.Context, answers bool) {
 	mem.mu.Lock()
 	defer mem.mu.Unlock()
-	mem.suspicion.originalAnswers = answers && mem.suspicion.exists()
+	s := &mem.suspicion
+	if !answers || !s.exists() {
+		s.originalAnswers = false
+		return
+	}
+	if !s.originalAnswers {
+		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this machine is a clone of a running manager, so its manager does not run", slog.String("original", s.Address))
+	}
+	s.originalAnswers, s.selfAcceptedAt = true, time.Time{}
+	mem.network.SetState(nil, 0)
 }
 
 // answersAt reports whether a manager with the identity of this node answers at an address. The TLS handshake proves the identity.

@@ -40,7 +40,7 @@ func (mem *member) keepManager(ctx context.Context) error {
 			}
 			mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "manager side removed", slog.String("node", mem.name()))
 			failures = 0
-		case errors.Is(err, errAddressChanged):
+		case errors.Is(err, errAddressChanged), errors.Is(err, errOriginalAnswers):
 			failures = 0
 		case errors.Is(err, errAddressMissing):
 			failures = 0
@@ -211,6 +211,7 @@ func (mem *member) runManager(ctx context.Context, m *manager.Manager, listener 
 	g.Go(func() error { return serve(ctx, mem.node.server, listener) })
 	g.Go(func() error { return m.Run(ctx) })
 	g.Go(func() error { return mem.watchAddress(ctx) })
+	g.Go(func() error { return mem.watchOriginal(ctx) })
 	g.Go(func() error { return beside(ctx) })
 	return g.Wait()
 }

@@ -314,11 +314,12 @@ func (mem *member) managers() *cav1.ManagerList {
 	return mem.me.Settings.Managers
 }
 
-// renew requests the next certificate. A clone does not, because that would supersede the certificate of the original. Once the
+// renew requests the next certificate. A machine that may be a clone does not, see renewalObstacle. Once the
 // managers refuse its certificate, its request is harmless and waits for an operator.
 func (mem *member) renew(ctx context.Context, csr []byte) (issued *cav1.Issued, err error) {
-	if v := mem.snapshot(); v.clone != "" && v.revoked == "" {
-		return nil, rpc.Errorf(errdefs.ErrUnavailable, "%s", v.clone)
+	expired := time.Now().After(mem.node.holder.Get().Identity.NotAfter)
+	if why := mem.currentSuspicion().renewalObstacle(!mem.hasOthers(), expired); why != "" && mem.snapshot().revoked == "" {
+		return nil, rpc.Errorf(errdefs.ErrUnavailable, "%s", why)
 	}
 	err = mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err := cav1.NewAuthorityClient(conn).Renew(ctx, &cav1.RenewRequest{Csr: csr})

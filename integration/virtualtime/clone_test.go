@@ -218,6 +218,43 @@ func TestACloneTakesOverIfTheOriginalStaysOff(t *testing.T) {
 	})
 }
 
+func TestACloneOfTheOnlyManagerStopsWhenItReachesTheOriginal(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		image := m.image()
+		clone := c.host("clone")
+		clone.shutdown()
+		clone.loadState(image)
+		c.net.split(m.addr, clone.addr, true)
+		clone.start()
+		c.until(time.Minute, "the clone leading", clone.leads)
+		time.Sleep(time.Minute)
+		clone.runOn("ahead", m) // its agent is now ahead of the original's log
+		c.net.split(m.addr, clone.addr, false)
+		c.until(time.Minute, "the clone found, and its manager stopped", func() bool {
+			return strings.HasPrefix(m.nodes()[m.name].GetNode().GetStatus().GetTwinAddress(), clone.addr+":") && !clone.leads()
+		})
+	})
+}
+
+func TestACloneWaitsForTheExclusiveLeaseOfTheOriginal(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		ws := c.workers(2, m)
+		time.Sleep(time.Minute) // the leases of the time before this leader have ended
+		images := map[*host]string{ws[0]: ws[0].image(), ws[1]: ws[1].image()}
+		m.ready(3)
+		original := m.runExclusive(ws)
+		time.Sleep(lease)
+		c.net.isolate(original.addr, true)
+		clone := c.startClone(images[original])
+		if took := c.successorAfterHeartbeat(m, time.Minute, append(ws, clone), original); took < exclusiveLease {
+			t.Errorf("the successor started after %v, want at least %v", took, exclusiveLease)
+		}
+		c.until(lease, "the clone accepted", func() bool { return m.nodes()[original.name].GetNode().GetDescription().GetAddress() == clone.addr })
+	})
+}
+
 func TestACloneDoesNotRenewTheCertificateOfTheOriginal(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, &modelv1.ClusterSpec{CertExpiry: int64(10 * time.Minute)})[0]
@@ -270,6 +307,9 @@ func TestAHostThatRebootsWithANewAddressReturns(t *testing.T) {
 					return n.GetStatus().GetState() == ready && n.GetDescription().GetAddress() == h.addr
 				})
 				c.until(lease, "the service running again", func() bool { return len(h.containers.Running()) == 1 })
+				if !tt.worker && tt.managers == 1 {
+					time.Sleep(clusterspec.CloneWait + lease) // it asks for an original during that time
+				}
 				if _, err := os.Stat(filepath.Join(h.disk, "state", "unconfirmed.json")); err == nil {
 					t.Error("the node still suspects that it is a clone")
 				}
