@@ -120,6 +120,7 @@ func TestEachMethodOfASnapshotHidesOthers(t *testing.T) {
 			task, task.Node, swarmtest.Num(2), bank.Node(task.Node), swarmtest.ID(bank.NetworkByName("front").GetId()), uint64(1), store.KindService, store.KindTask,
 			modelv1.FileKind_FILE_KIND_SECRET, store.ClaimServiceName, "", &modelv1.PublishedPort{}, &modelv1.Login{},
 			&modelv1.Service{OneOff: &modelv1.OneOff{SourceName: "bank_web"}},
+			&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 80}}}},
 		}
 		for _, v := range foreignValues(bank) {
 			if pool = append(pool, v.Interface()); reflect.TypeOf(v.Interface()) == reflect.TypeFor[[]byte]() {
