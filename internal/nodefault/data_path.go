@@ -28,7 +28,7 @@ var dataPathRows = []*Row{
 				repair = `stop that program, or choose another port for all hosts with "ctl swarm update --data-path-port PORT"`
 			}
 			const effect = "its tasks that need other nodes are replaced after a minute if another node can take them; tasks with data, exclusive ones and jobs stay"
-			return Details{Text: unreachableText(fault), Evidence: []string{since(fault.GetSince()), repair, effect}, Command: "ctl network check"}
+			return Details{Text: unreachableText(fault), Evidence: []string{since(fault.GetSince()), repair, effect}, Command: "ctl network check", OnHost: true}
 		},
 		condition: func(n *modelv1.Node) Condition {
 			fault := n.GetStatus().GetDataPathFault()
@@ -43,7 +43,7 @@ var dataPathRows = []*Row{
 			fault := in.status().GetDataPathFault()
 			return Details{
 				Text:     lostPeersText(fault),
-				Evidence: []string{since(fault.GetSince()), openDataPath, "no task is moved for this fault"}, Command: "ctl network check",
+				Evidence: []string{since(fault.GetSince()), openDataPath, "no task is moved for this fault"}, Command: "ctl network check", OnHost: true,
 			}
 		},
 		condition: func(n *modelv1.Node) Condition {
