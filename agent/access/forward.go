@@ -38,20 +38,14 @@ func (s *Server) Forward(ctx context.Context, request []byte, stream Stream) err
 	}
 	limited, stop := context.WithTimeout(ctx, dialTimeout)
 	defer stop()
-	socket, err := onceStarted(limited, s, task, func() (net.Conn, error) { return dialPort(limited, container, uint16(start.GetPort())) })
+	socket, err := onceStarted(limited, s, task, func() (net.Conn, error) {
+		conn, _, err := exec.DialPort(limited, container, uint16(start.GetPort()))
+		return conn, err
+	})
 	if err == nil {
 		err = relay(ctx, container, socket, stream)
 	}
 	return forwardError(err)
-}
-
-// dialPort connects to a port on the loopback address of a container, or else on its own address.
-func dialPort(ctx context.Context, container exec.Controller, port uint16) (net.Conn, error) {
-	conn, err := container.Dial(ctx, port)
-	if errors.Is(err, exec.ErrNoConnection) && ctx.Err() == nil {
-		return container.DialAddress(ctx, port)
-	}
-	return conn, err
 }
 
 // forwardError gives an error a kind for which the client does not try other managers.

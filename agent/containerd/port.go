@@ -11,14 +11,10 @@ import (
 	"os"
 	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network/netns"
 )
-
-// maxDialedAddresses limits the addresses of a network namespace that DialAddress tries. It ignores the others.
-const maxDialedAddresses = 64
 
 // Dial connects to a port on the loopback address of the container.
 func (c *controller) Dial(ctx context.Context, port uint16) (net.Conn, error) {
@@ -27,12 +23,18 @@ func (c *controller) Dial(ctx context.Context, port uint16) (net.Conn, error) {
 	})
 }
 
-// DialAddress connects to a port on an address of the container.
+// DialAddress connects to a port on the container's own address.
 func (c *controller) DialAddress(ctx context.Context, port uint16) (net.Conn, error) {
+	if len(c.spec.Template.GetNetworks()) == 0 { // other programs answer at the addresses of the host
+		return nil, exec.ErrNoAddress
+	}
 	return c.dialInside(ctx, func() (net.Conn, error) {
-		addresses, err := ownAddresses()
+		addresses, err := netns.DefaultSources() // published ports lead there
 		if err != nil {
-			return nil, fmt.Errorf("list the addresses of container %s: %w", c.ContainerID(), err)
+			return nil, fmt.Errorf("find the address of container %s: %w", c.ContainerID(), err)
+		}
+		if len(addresses) == 0 {
+			return nil, exec.ErrNoAddress
 		}
 		return dialFirst(ctx, addresses, port)
 	})
@@ -92,28 +94,12 @@ func (c *controller) networkOf(thread uint32) (*os.File, error) {
 	return ns, nil
 }
 
-// ownAddresses returns the addresses in the namespace of its thread, except loopback and link-local ones.
-func ownAddresses() (addresses []netip.Addr, err error) {
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil, err
-	}
-	for _, one := range all {
-		if p, err := netip.ParsePrefix(one.String()); err == nil && p.Addr().IsGlobalUnicast() {
-			addresses = append(addresses, p.Addr())
-		}
-	}
-	return addresses[:min(len(addresses), maxDialedAddresses)], nil
-}
-
 // dialFirst connects to the first of the addresses that accepts, in the namespace of its thread. It uses no name, which Go
 // would dial on other threads. The error is that of the first address.
 func dialFirst(ctx context.Context, addresses []netip.Addr, port uint16) (net.Conn, error) {
 	var first error
-	for i, address := range addresses {
-		limited, stop := shareOfTime(ctx, len(addresses)-i)
-		conn, err := dialListener(limited, netip.AddrPortFrom(address, port))
-		stop()
+	for _, address := range addresses {
+		conn, err := dialListener(ctx, netip.AddrPortFrom(address, port))
 		if err == nil || lacksResources(err) {
 			return conn, err
 		}
@@ -122,29 +108,14 @@ func dialFirst(ctx context.Context, addresses []netip.Addr, port uint16) (net.Co
 	if errno, ok := errors.AsType[syscall.Errno](first); ok {
 		first = errno
 	}
-	return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, cmp.Or(first, error(syscall.EADDRNOTAVAIL)))
-}
-
-// shareOfTime divides the time until the deadline of ctx among attempts, so that an address that drops packets leaves
-// time for the others.
-func shareOfTime(ctx context.Context, attempts int) (context.Context, context.CancelFunc) {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, time.Until(deadline)/time.Duration(attempts))
+	return nil, fmt.Errorf("%w to port %d: %w", exec.ErrNoConnection, port, first)
 }
 
 // dialListener connects to a local address. Without a listener, a socket can get the port itself and connect to itself.
 // Such a socket closes with a reset, or it would keep the port from the program for a minute.
 func dialListener(ctx context.Context, address netip.AddrPort) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: -1, Control: func(_, _ string, socket syscall.RawConn) error {
-		return socket.Control(func(fd uintptr) {
-			resetAtClose(int(fd))
-			if !address.Addr().IsLoopback() {
-				stayLocal(int(fd), address.Addr())
-			}
-		})
+		return socket.Control(func(fd uintptr) { resetAtClose(int(fd)) })
 	}}
 	conn, err := dialer.DialContext(ctx, "tcp", address.String())
 	if err != nil {
@@ -161,16 +132,6 @@ func dialListener(ctx context.Context, address netip.AddrPort) (net.Conn, error)
 
 func resetAtClose(socket int) {
 	_ = syscall.SetsockoptLinger(socket, syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1}) // the socket is open
-}
-
-// stayLocal keeps routers from forwarding the packets of a socket. On the addresses of a host, the port can be a published
-// one, whose connections go to the tasks of another service. Those tasks must not answer for the container.
-func stayLocal(socket int, to netip.Addr) {
-	level, option := syscall.IPPROTO_IP, syscall.IP_TTL
-	if to.Is6() {
-		level, option = syscall.IPPROTO_IPV6, syscall.IPV6_UNICAST_HOPS
-	}
-	_ = syscall.SetsockoptInt(socket, level, option, 1) // the socket is open, and has this family
 }
 
 // lacksResources reports whether the agent has no file descriptor or memory for a socket.

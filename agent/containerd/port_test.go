@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	osexec "os/exec"
 	"path/filepath"
 	"testing"
 
@@ -50,7 +51,7 @@ func TestDialReachesOnlyTheLoopbackOfARunningContainer(t *testing.T) {
 	dial("after the end, in the host's network", shared, ofHost, exec.ErrGone)
 }
 
-func TestDialAddressReachesEachAddressOfAContainerButNotItsLoopback(t *testing.T) {
+func TestDialAddressReachesOnlyTheAddressToWhichPublishedPortsLead(t *testing.T) {
 	th := newTestHost(t)
 	spec, c := th.start(networked(shell("exec sleep 1d")))
 	inside := filepath.Join(th.network.dir, spec.Task.String())
@@ -60,8 +61,16 @@ func TestDialAddressReachesEachAddressOfAContainerButNotItsLoopback(t *testing.T
 	th.must(errors.Join(
 		ns.Activate("lo", netip.MustParsePrefix("10.1.0.2/32")), ns.Activate("lo", netip.MustParsePrefix("10.2.0.2/32")),
 		ns.ActivateIPv6("lo", netip.MustParsePrefix("fd00::2/128"))))
+	th.must(netns.Do(inside, osexec.CommandContext(t.Context(), "ip", "route", "add", "default", "dev", "lo", "src", "10.2.0.2").Run))
+	_, shared := th.start(shell("exec sleep 1d"))
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	th.must(err)
+	defer l.Close()
+	if _, err := shared.DialAddress(t.Context(), netip.MustParseAddrPort(l.Addr().String()).Port()); !errors.Is(err, exec.ErrNoAddress) {
+		t.Errorf("in the host's network: got %v, want %v", err, exec.ErrNoAddress)
+	}
 	for address, want := range map[string]error{
-		"0.0.0.0:80": nil, "10.1.0.2:81": nil, "10.2.0.2:82": nil, "[fd00::2]:83": nil,
+		"0.0.0.0:80": nil, "10.1.0.2:81": exec.ErrNoConnection, "10.2.0.2:82": nil, "[fd00::2]:83": exec.ErrNoConnection,
 		"127.0.0.1:84": exec.ErrNoConnection, "[::1]:85": exec.ErrNoConnection,
 	} {
 		var l net.Listener

@@ -49,7 +49,7 @@ type Runtime interface {
 	ProbeWrite(ctx context.Context) error
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
-	// Wait, Exec, the dials, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
+	// Wait, Exec, Dial, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
 	// spec returns [taskstate.ErrRejected].
 	Task(spec Spec) Controller
 }
@@ -79,8 +79,8 @@ type Controller interface {
 	// the container does not run, and [ErrNoConnection] if it does not accept the connection before ctx ends.
 	// Other errors say nothing about the container.
 	Dial(ctx context.Context, port uint16) (net.Conn, error)
-	// DialAddress is Dial for the addresses at which clients reach the container. It connects to the first one that accepts.
-	// In the network of the host, these are the addresses of the host.
+	// DialAddress is Dial for the container's own address: the one to which published ports lead, in IPv4 or else in IPv6.
+	// It returns [ErrNoAddress] if there is none.
 	DialAddress(ctx context.Context, port uint16) (net.Conn, error)
 	// Signal sends a signal to the container's process. It returns [ErrGone] if the container does not run.
 	Signal(ctx context.Context, sig syscall.Signal) error

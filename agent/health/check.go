@@ -30,14 +30,14 @@ type result struct {
 }
 
 // check runs the check's command or probe once. It returns an error if that says nothing about the
-// container, because the runtime does not answer or the container has ended. With mustBeReachable, an answer on
-// loopback alone is a failure.
-func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, mustBeReachable bool) (result, error) {
-	once := runCommand
+// container, because the runtime does not answer or the container has ended. known is the best answer to the probe so far.
+// With mustBeReachable, an answer on loopback alone is a failure.
+func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, known modelv1.ProbeAnswer, mustBeReachable bool) (r result, err error) {
 	if h.GetProbe() != nil {
-		once = runProbe
+		r, err = runProbe(ctx, c, h, known)
+	} else {
+		r, err = runCommand(ctx, c, h)
 	}
-	r, err := once(ctx, c, h)
 	if mustBeReachable && r.answer == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
 		r = onlyLoopback(h)
 	}

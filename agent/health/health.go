@@ -8,7 +8,7 @@
 // its start period at the start interval until it is healthy. These additional checks can only
 // succeed: their failures do not count.
 //
-// A probe succeeds at the container's address or on loopback, and the state records where it was answered.
+// A probe asks loopback, or the container's address if loopback refuses. The state records whether the port is open at the address.
 //
 // Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
 package health
@@ -148,7 +148,7 @@ func (m *monitor) firstPause() time.Duration {
 // checkOnce checks the container and stores its state if that changes.
 func (m *monitor) checkOnce(ctx context.Context, c exec.Controller) error {
 	before, began := m.state, time.Now()
-	r, err := check(ctx, c, m.check, m.mustBeReachable && !m.state.Healthy)
+	r, err := check(ctx, c, m.check, m.state.Answer, m.mustBeReachable && !m.state.Healthy)
 	if err != nil || ctx.Err() != nil {
 		return ignoreGone(err)
 	}

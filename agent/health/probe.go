@@ -2,7 +2,6 @@ package health
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -26,6 +24,8 @@ const (
 	// maxRest and restTimeout limit the rest of an answer that a probe reads and discards. The rest does not change the result.
 	maxRest     = 4 << 20
 	restTimeout = 100 * time.Millisecond
+	// locateTimeout limits the connection that tells whether a port is open at the container's address.
+	locateTimeout = time.Second
 )
 
 // The errors quote nothing of an answer, because viewers can read them.
@@ -36,110 +36,63 @@ var (
 
 var statusLine = regexp.MustCompile(`^HTTP/1\.\d ([1-9]\d\d)\s`)
 
-// A dialFunc connects to a port of a container, either on its address or on loopback.
-type dialFunc func(ctx context.Context, port uint16) (net.Conn, error)
-
-// An attempt is the outcome of a probe at one of these two places.
-type attempt struct {
-	result
-	connected bool
-	status    int   // of the HTTP answer, or 0
-	err       error // the attempt says nothing about the container
-}
-
-// reachable reports whether the attempt shows that clients get answers there. A status 4xx does, because many servers
-// offer the path of their health check only to local callers.
-func (a attempt) reachable() bool { return a.success || a.status >= 400 && a.status <= 499 }
-
-// runProbe probes the address of the container, and its loopback address if that does not succeed.
-func runProbe(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
-	address, loopback := tryBoth(ctx, c, h)
-	switch {
-	case address.success:
-		return result{success: true, answer: modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS}, nil
-	case loopback.success:
-		return afterLoopback(ctx, c, h, address)
-	case address.err != nil, loopback.err != nil:
-		return result{}, cmp.Or(address.err, loopback.err)
-	case address.connected:
-		return address.result, nil
-	}
-	return loopback.result, nil
-}
-
-// afterLoopback returns the result of a probe that has succeeded on loopback, after the given attempt at the address.
-func afterLoopback(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, address attempt) (result, error) {
-	if !address.reachable() { // the program may have become ready between the two attempts
-		limited, stop := context.WithTimeout(ctx, time.Duration(h.GetTimeout())/2)
-		defer stop()
-		address = try(limited, c.DialAddress, h)
-	}
-	if address.reachable() {
-		return result{success: true, answer: modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS}, nil
-	}
-	return result{success: true, answer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}, address.err
-}
-
-// tryBoth probes the address and loopback within the timeout of the check. The attempt on loopback begins when the one at
-// the address has failed, or beside it after half of the timeout. So a slow server gets the whole timeout, and an address
-// that never answers cannot use it up. The first success ends the other attempt.
-func tryBoth(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (address, loopback attempt) {
-	limit := time.Duration(h.GetTimeout())
-	ctx, stop := context.WithTimeout(ctx, limit)
+// runProbe probes the loopback address of the container. Only if that refuses the connection does it probe the container's own
+// address. known is the best answer that the container has given so far.
+func runProbe(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, known modelv1.ProbeAnswer) (result, error) {
+	limited, stop := context.WithTimeout(ctx, time.Duration(h.GetTimeout()))
 	defer stop()
-	headStart, endHeadStart := context.WithTimeout(ctx, limit/2)
-	defer endHeadStart()
-	var second sync.WaitGroup
-	var panicked any
-	second.Go(func() {
-		defer func() { panicked = recover() }()
-		if <-headStart.Done(); ctx.Err() != nil {
-			loopback.result = tooLate(h)
-		} else if loopback = try(ctx, c.Dial, h); loopback.success {
-			stop()
-		}
-	})
-	if address = try(ctx, c.DialAddress, h); address.success {
-		stop()
+	port := uint16(h.GetProbe().GetPort())
+	conn, atAddress, err := exec.DialPort(limited, c, port)
+	if errors.Is(err, exec.ErrNoConnection) {
+		return failure(err.Error()), nil
+	} else if err != nil {
+		return result{}, err
 	}
-	endHeadStart()
-	if second.Wait(); panicked != nil {
-		panic(panicked) // on the caller's goroutine, so that only this task fails
+	r := ask(limited, conn, h)
+	switch {
+	case !r.success:
+	case atAddress, known == modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS:
+		r.answer = modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS
+	default:
+		r.answer, err = locate(ctx, c, port)
 	}
-	return address, loopback
+	return r, err
 }
 
-// try connects to the container, and sends the request of an HTTP probe.
-func try(ctx context.Context, dial dialFunc, h *modelv1.HealthCheck) attempt {
-	conn, err := dial(ctx, uint16(h.GetProbe().GetPort()))
-	if errors.Is(err, exec.ErrNoConnection) {
-		return attempt{result: failure(err.Error())}
-	} else if err != nil {
-		return attempt{err: err}
-	}
+// ask sends the request of an HTTP probe, judges the answer and closes conn.
+func ask(ctx context.Context, conn net.Conn, h *modelv1.HealthCheck) result {
 	defer conn.Close()
-	a := attempt{connected: true}
 	if h.GetProbe().GetHttpPath() == "" {
-		a.success = true
-		return a
+		return result{success: true}
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	switch a.status, err = get(conn, h.GetProbe().GetHttpPath()); {
+	switch status, err := get(conn, h.GetProbe().GetHttpPath()); {
 	case err != nil && ctx.Err() != nil:
-		a.result = tooLate(h)
+		return failure(fmt.Sprintf("the check took longer than %v: %s", time.Duration(h.GetTimeout()), containerspec.DescribeCheck(h)))
 	case err != nil:
-		a.result = failure(err.Error())
-	case a.status < 200 || a.status > 399:
-		a.result = failure(fmt.Sprintf("status %d from %s", a.status, containerspec.DescribeCheck(h)))
-	default:
-		a.success = true
+		return failure(err.Error())
+	case status < 200 || status > 399:
+		return failure(fmt.Sprintf("status %d from %s", status, containerspec.DescribeCheck(h)))
 	}
-	return a
+	return result{success: true}
 }
 
-// tooLate returns the result of a probe that got no answer within its timeout.
-func tooLate(h *modelv1.HealthCheck) result {
-	return failure(fmt.Sprintf("the check took longer than %v: %s", time.Duration(h.GetTimeout()), containerspec.DescribeCheck(h)))
+// locate tells whether a port that has answered on loopback is also open at the container's address. The answer is unspecified
+// for a container without an address.
+func locate(ctx context.Context, c exec.Controller, port uint16) (modelv1.ProbeAnswer, error) {
+	ctx, stop := context.WithTimeout(ctx, locateTimeout)
+	defer stop()
+	switch conn, err := c.DialAddress(ctx, port); {
+	case err == nil:
+		conn.Close()
+		return modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS, nil
+	case errors.Is(err, exec.ErrNoConnection):
+		return modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK, nil
+	case errors.Is(err, exec.ErrNoAddress):
+		return modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED, nil
+	default:
+		return modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED, err
+	}
 }
 
 // onlyLoopback returns the result of a probe that must be answered at the container's address, but was answered only on loopback.

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,45 +45,40 @@ func slow(delay time.Duration) server {
 	}
 }
 
-// late returns a server that refuses its first connection.
-func late() server {
-	var listens atomic.Bool
-	return func(port uint16) (net.Conn, error) {
-		if !listens.Swap(true) {
-			return nil, exec.ErrNoConnection
-		}
-		return status(200)(port)
-	}
-}
+func fails(err error) server { return func(uint16) (net.Conn, error) { return nil, err } }
 
-func TestAProbeSucceedsAtTheAddressOrOnLoopbackAndRecordsWhere(t *testing.T) {
+func TestLoopbackDecidesAProbeUnlessItRefusesTheConnection(t *testing.T) {
 	t.Parallel()
 	const tooSlow = "unhealthy: the check took longer than 30s: HTTP 80/up?a=b"
 	for name, tt := range map[string]struct {
 		address, loopback server
-		want              modelv1.ProbeAnswer
+		known, want       modelv1.ProbeAnswer
 		reason            string
 	}{
-		"all addresses":                  {address: status(200), loopback: status(200), want: atAddress},
-		"only the host name":             {address: status(200), want: atAddress},
-		"only loopback":                  {loopback: status(200), want: onLoopback},
-		"a path for local callers":       {address: status(403), loopback: status(200), want: atAddress},
-		"errors for all but local ones":  {address: status(502), loopback: status(200), want: onLoopback},
-		"an address that never answers":  {address: answers(""), loopback: status(200), want: onLoopback},
-		"a loopback that never answers":  {address: slow(29 * time.Second), loopback: answers(""), want: atAddress},
-		"a slow server":                  {address: slow(29 * time.Second), loopback: slow(29 * time.Second), want: atAddress},
-		"a slow server on loopback":      {loopback: slow(29 * time.Second), want: onLoopback},
-		"a start between the two":        {address: late(), loopback: status(200), want: atAddress},
-		"an error only at the host name": {address: status(500), reason: "unhealthy: status 500 from HTTP 80/up?a=b"},
-		"an error only on loopback":      {loopback: status(500), reason: "unhealthy: status 500 from HTTP 80/up?a=b"},
-		"a server that never answers":    {address: answers(""), loopback: answers(""), reason: tooSlow},
-		"no server":                      {reason: "unhealthy: no connection to port 80: connection refused"},
+		"all addresses":                   {address: status(200), loopback: status(200), want: atAddress},
+		"only the host name":              {address: status(200), want: atAddress},
+		"only loopback":                   {loopback: status(200), want: onLoopback},
+		"a path for local callers":        {address: status(403), loopback: status(200), want: atAddress},
+		"errors for all but local ones":   {address: status(502), loopback: status(200), want: atAddress},
+		"an address that never answers":   {address: answers(""), loopback: status(200), want: atAddress},
+		"an address that is known":        {address: fails(io.ErrClosedPipe), loopback: status(200), known: atAddress, want: atAddress},
+		"the host's network":              {address: fails(exec.ErrNoAddress), loopback: status(200)},
+		"no server in the host's network": {address: fails(exec.ErrNoAddress), reason: "unhealthy: no connection to port 80: connection refused"},
+		"a redirect that hides an error":  {address: status(301), loopback: status(503), reason: "unhealthy: status 503 from HTTP 80/up?a=b"},
+		"a loopback that never answers":   {address: status(200), loopback: answers(""), reason: tooSlow},
+		"a loopback that never accepts":   {address: status(200), loopback: fails(exec.ErrNoConnection), reason: "unhealthy: " + exec.ErrNoConnection.Error()},
+		"a slow server":                   {address: slow(29 * time.Second), loopback: slow(29 * time.Second), want: atAddress},
+		"a slow server on loopback":       {loopback: slow(29 * time.Second), want: onLoopback},
+		"an error only at the host name":  {address: status(500), reason: "unhealthy: status 500 from HTTP 80/up?a=b"},
+		"an error only on loopback":       {loopback: status(500), reason: "unhealthy: status 500 from HTTP 80/up?a=b"},
+		"a server that never answers":     {address: answers(""), loopback: answers(""), reason: tooSlow},
+		"no server":                       {reason: "unhealthy: no connection to port 80: connection refused"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, nil, "")
 			f.serve(tt.address, tt.loopback)
 			began := time.Now()
-			got, err := runProbe(t.Context(), f.agent(), httpProbe(&modelv1.HealthCheck{Timeout: int64(30 * time.Second)}))
+			got, err := runProbe(t.Context(), f.agent(), httpProbe(&modelv1.HealthCheck{Timeout: int64(30 * time.Second)}), tt.known)
 			if err != nil || got.answer != tt.want || got.reason != tt.reason || got.success != (tt.reason == "") {
 				t.Errorf("%s: got %+v, %v; want %v and the reason %q", name, got, err, tt.want, tt.reason)
 			}
