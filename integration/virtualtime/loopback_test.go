@@ -163,6 +163,20 @@ func TestARollbackToLoopbackPasses(t *testing.T) {
 	})
 }
 
+func TestASecondRollbackDoesNotInstallARefusedUpdate(t *testing.T) {
+	spec := withPolicy(replicated("web", 2), modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST, modelv1.FailureAction_FAILURE_ACTION_PAUSE)
+	inProbedSwarm(t, spec, "app:1", func(t *testing.T, s probedSwarm) {
+		rollBack := func(q *controlv1.UpdateServiceRequest) { q.Rollback = true }
+		s.m.mustEdit("web", toImage(loopbackImage))
+		s.awaitUpdate(modelv1.UpdateState_UPDATE_STATE_PAUSED)
+		s.m.mustEdit("web", rollBack)
+		s.awaitUpdate(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED)
+		s.m.mustEdit("web", rollBack)
+		s.checkNoTaskRunsOnLoopback()
+		s.awaitUpdate(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED)
+	})
+}
+
 func TestARunningTaskReportsThatItHasBecomeReachable(t *testing.T) {
 	inProbedSwarm(t, replicated("web", 2), loopbackImage, func(t *testing.T, s probedSwarm) {
 		times := func() (all []string) {

@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rollout"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,14 +33,11 @@ func (s *Snapshot) MustBeReachable(t *Task) bool {
 	return s.keepsPortReachable(s.Service(t.Service), t.Revision)
 }
 
-// keepsPortReachable reports whether the rule applies to a revision of svc. It does not apply to the current revision, whose
-// update has ended, or to the target of a rollback.
+// keepsPortReachable reports whether the rule applies to a revision of svc. It applies only to revisions after the current one.
+// A rollback to an earlier revision returns to one that has been current, but a second rollback can lead to a refused update.
 func (s *Snapshot) keepsPortReachable(svc *modelv1.Service, number uint64) bool {
 	r := s.Revision(asID(svc.GetId()), number)
-	if !r.GetPortWasReachable() || probeOf(r.GetTemplate()).GetAllowLoopback() || number == svc.GetCurrent() {
-		return false
-	}
-	return number != svc.GetTarget() || rollout.Of(svc).Kind != rollout.Rollback
+	return number > svc.GetCurrent() && r.GetPortWasReachable() && !probeOf(r.GetTemplate()).GetAllowLoopback()
 }
 
 // probe returns the probe of a revision, or nil.
