@@ -70,7 +70,9 @@ func TestThePermissionForLoopbackNeedsLevelSixAndStaysWithTheProbe(t *testing.T)
 		want bool
 	}{
 		{create, true},
-		{"update -d --health-http 81/up app", true},
+		{"update -d --health-http 80/up app", true},
+		{"update -d --health-http 81/up app", false},
+		{"update -d --health-allow-loopback app", true},
 		{"update -d --health-allow-loopback=false app", false},
 		{"update -d --health-allow-loopback app", true},
 		{"update -d --health-cmd true app", false},

@@ -60,7 +60,7 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 }
 
 // allowLoopback applies --health-allow-loopback to a probe, which may be nil. Without the flag, the probe keeps the setting
-// of the old one.
+// of the old one if it has the same port.
 func (p *parser) allowLoopback(probe, old *modelv1.HealthProbe) {
 	const flag = "health-allow-loopback"
 	switch {
@@ -69,7 +69,7 @@ func (p *parser) allowLoopback(probe, old *modelv1.HealthProbe) {
 	case p.f.IsSet(flag):
 		probe.AllowLoopback = p.f.Bool(flag)
 	default:
-		probe.AllowLoopback = old.GetAllowLoopback()
+		probe.AllowLoopback = old.GetAllowLoopback() && old.GetPort() == probe.GetPort()
 	}
 }
 
