@@ -20,6 +20,8 @@ import (
 	"iter"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -55,6 +57,10 @@ const RaiseAfter = 24 * time.Hour
 // OfTemplate returns the lowest level at which an agent can run t. It can be higher than the level that a request with t
 // needs, because version 0.1 accepts host-gateway and an empty entrypoint, although its agents cannot run them.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
+	if t.GetContainer().GetHealth().GetProbe().GetAllowLoopback() { // only managers read it
+		t = proto.CloneOf(t)
+		t.Container.Health.Probe.AllowLoopback = false
+	}
 	level := Highest(t).Level
 	if FourthLevelSetting(t) != "" {
 		level = max(level, Fourth)

@@ -64,6 +64,7 @@ func TestATemplateNeedsTheLevelOfItsNewestField(t *testing.T) {
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{BindRecursion: modelv1.BindRecursion_BIND_RECURSION_DISABLED}}}}, Second},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: &modelv1.HealthCheck{}}}, Second},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, CheckOptions: true}}}}, Third},
+		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{AllowLoopback: true}}}}, Fifth},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Init: true}}, Second},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Devices: []*modelv1.Device{{}}}}, Second},
 		{&modelv1.TaskTemplate{Reservations: &modelv1.Resources{Generic: map[string]int64{"gpu": 1}}}, Second},
