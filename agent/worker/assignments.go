@@ -335,6 +335,8 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the cluster has a new history, keeping unassigned containers for one lease",
 			slog.String("history", c.history.String()), slog.Uint64("index", c.index))
 		w.unacknowledge()
+	} else if c.complete {
+		w.reportProbeAnswers()
 	}
 	if isNew && w.cfg.OnHistory != nil {
 		w.cfg.OnHistory()

@@ -97,6 +97,18 @@ func (w *Worker) reportUnacknowledged() {
 	}
 }
 
+// reportProbeAnswers reports the running tasks again that have answered a probe. Below feature level 6, the managers acknowledge
+// such a report without storing the answer. They write no log entry for an answer that they have.
+func (w *Worker) reportProbeAnswers() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for t, a := range w.tasks {
+		if a.status.GetState() == taskstate.Running && a.status.GetProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED {
+			w.cfg.Report(t, a.status)
+		}
+	}
+}
+
 // IsStarting reports whether the container of a task is being started, or is not healthy yet.
 func (w *Worker) IsStarting(t id.ID) bool {
 	status, _ := w.status(t)

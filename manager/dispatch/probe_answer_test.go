@@ -34,3 +34,16 @@ func TestKnownAnswersToProbesAreStoredFromTheSixthFeatureLevelOn(t *testing.T) {
 		}
 	})
 }
+
+func TestAnAgentGetsACompleteSetWhenAnswersToProbesCanBeStored(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
+		r.raiseLevel(featurelevel.Fifth)
+		a := follower.open(ctx, t, 1, opening(1))
+		before := r.Snapshot().Index()
+		r.raiseLevel(featurelevel.Sixth)
+		a.until("a complete set", func(m *dispatchv1.SessionResponse) bool {
+			return m.GetAssignments().GetComplete() && m.GetAssignments().GetIndex() > before
+		})
+	})
+}

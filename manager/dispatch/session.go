@@ -297,7 +297,8 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 	}
 	list, listed := s.managers.get()
 	complete, allNodes := s.cfg.Store.WatchedIndex(), false
-	resp := sw.compose(n.Refresh(nil, true), list, nil, true)
+	first := n.Refresh(nil, true)
+	resp, storesAnswers := sw.compose(first, list, nil, true), first.FeatureLevel() >= featurelevel.Sixth
 	for {
 		if resp != nil {
 			ended, counted := resp.GetEnd() != nil || resp.GetFarewellCommitted(), resp.GetHeartbeat() != 0
@@ -332,6 +333,10 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 			w.Close()
 			w, allNodes = s.watchNode(sess.node, id.ID{}), true
 			complete, changes, reset = s.cfg.Store.WatchedIndex(), nil, true
+			snap = n.Refresh(nil, true)
+		}
+		if !storesAnswers && snap.FeatureLevel() >= featurelevel.Sixth { // after a complete set, the agent reports the answers to probes again
+			storesAnswers, reset = true, true
 			snap = n.Refresh(nil, true)
 		}
 		if reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == logv1.Kind_KIND_NODE }) {
