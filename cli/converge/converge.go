@@ -34,6 +34,7 @@ func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, id, name string, 
 	api.Background("ctl service ps " + name)
 	w := progress.Waiter{
 		Goal:       goal,
+		Warn:       s.Warnings,
 		OnProgress: func(missing string) { api.Waiting("service %s to converge: %s", name, missing) },
 		Open: func(ctx context.Context, broke error) (progress.Source, error) {
 			return conn.Watch(ctx, api, controlv1.ControlClient.WatchService, &controlv1.WatchServiceRequest{Ref: id, Parts: true, Pulls: true}, broke)
@@ -133,6 +134,7 @@ func (g *Group) Wait(ctx context.Context, show string) error {
 	if err != nil {
 		return err
 	}
+	g.api.Streams().Warnings(g.progress.Warnings())
 	var errs []error
 	for _, f := range failed {
 		errs = append(errs, withHint(fmt.Errorf("service %s: %w", f.Name, f.Err), f.Err, f.Name))

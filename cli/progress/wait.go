@@ -39,6 +39,8 @@ type Waiter struct {
 	Goal Goal
 	// OnProgress is called with a description of the progress, for the error of a timeout.
 	OnProgress func(string)
+	// Warn receives what is wrong with a service although it has converged. It may be nil.
+	Warn func([]string)
 }
 
 // A watchResult is a message of the watch, or the error that ended it.
@@ -114,6 +116,9 @@ func (w *Waiter) follow(ctx context.Context, words <-chan watchResult, ended <-c
 		left, stable := s.update(r, v.monitor(), time.Now())
 		if stable && broke == nil {
 			w.finish(append(r.frame(v), r.successLine()...))
+			if w.Warn != nil {
+				w.Warn(v.warnings())
+			}
 			return nil
 		}
 		w.draw(append(r.frame(v), s.line(left, v.monitor(), broke)...))

@@ -64,6 +64,11 @@ func PublishedProbePort(spec *modelv1.ServiceSpec, template *modelv1.TaskTemplat
 	return 0
 }
 
+// DescribeOnlyLoopback returns the sentence for a published port that answers only on loopback.
+func DescribeOnlyLoopback(port uint32) string {
+	return fmt.Sprintf("port %d is published, but answers only on loopback, so clients cannot reach it", port)
+}
+
 // DescribeCheck returns the command of a health check, or its probe as in "HTTP 8080/healthz" and "TCP 5432".
 // It returns "" if h has neither.
 func DescribeCheck(h *modelv1.HealthCheck) string {

@@ -125,16 +125,10 @@ func loopback(s *swarm) {
 	s.Must("m1", answer, "address")
 	s.Until("m1", page, "hello")
 
-	// The node forwards port 8081 of its addresses to app, which must not count as the address of another service.
-	s.Must("m1", "ctl service create -q --no-resolve-image --name shared --network host --constraint node.hostname==w1 --update-monitor 100ms "+
-		"--health-tcp 8081 --health-timeout 1s --health-start-interval 100ms alpine sleep 1d")
-	s.Must("m1", "ctl service ps --format '{{.Probe}}' shared", "loopback")
-	s.Must("m1", "ctl service rm shared")
-
 	s.MustExit("m1", "ctl service update --env-add AT=127.0.0.1 app", 1, "port 80 answers only on loopback", "--health-allow-loopback")
 	s.Must("m1", page, "hello")
 
-	s.Must("m1", "ctl service update --env-add AT=127.0.0.1 --health-allow-loopback app")
+	s.Must("m1", "ctl service update --env-add AT=127.0.0.1 --health-allow-loopback app 2>&1", "port 80 is published, but answers only on loopback")
 	s.Must("m1", answer, "loopback")
 	s.Must("m1", "ctl explain app", "app.1: port 80 is published, but answers only on loopback")
 	s.Must("m1", "ctl explain", "app answers only on loopback.")

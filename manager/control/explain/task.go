@@ -157,7 +157,7 @@ func (e *explainer) onlyLoopback(t *store.Task) reason {
 		return r
 	}
 	if port := containerspec.PublishedProbePort(e.snap.Service(t.Service).GetSpec(), template); port != 0 {
-		r.text = fmt.Sprintf("port %d is published, but answers only on loopback, so clients cannot reach it", port)
+		r.text = containerspec.DescribeOnlyLoopback(port)
 		return r
 	}
 	return reason{}
