@@ -25,11 +25,11 @@ const (
 type ProbeAnswer int32
 
 const (
-	// The task has no probe or has not passed it yet, or its agent does not report the answer.
+	// The task has no probe or has not passed it yet, it uses the network of its host, or its agent does not report the answer.
 	ProbeAnswer_PROBE_ANSWER_UNSPECIFIED ProbeAnswer = 0
 	// Only at 127.0.0.1 or ::1, which clients outside the container's network namespace cannot reach.
 	ProbeAnswer_PROBE_ANSWER_LOOPBACK ProbeAnswer = 1
-	// At an address of the container.
+	// The port is open at the address of the container to which published ports lead.
 	ProbeAnswer_PROBE_ANSWER_ADDRESS ProbeAnswer = 2
 )
 
@@ -176,8 +176,8 @@ func (x *HealthCheck) GetProbe() *HealthProbe {
 	return nil
 }
 
-// HealthProbe is a check that needs no program: the agent connects to the address of the container, or else to its
-// loopback address.
+// HealthProbe is a check that needs no program: the agent connects to the loopback address of the container, or to
+// the container's own address if loopback refuses the connection.
 type HealthProbe struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// TCP port.

@@ -6158,7 +6158,7 @@ type Service struct {
 	// Set for a job that RunService has created. It never changes. From feature level 5.
 	OneOff *OneOff `protobuf:"bytes,45,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
 	// The revision to which a rollback led before secrets or configs were rotated. The leader keeps this revision, but not the
-	// versions of the secrets and configs that it refers to. 0: there is none, or previous is that revision. From feature level 6.
+	// versions of the secrets and configs that it refers to. 0: there is none, or previous is that revision. During a rollback to it, it equals target. From feature level 6.
 	PreviousRelease uint64 `protobuf:"varint,46,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
