@@ -216,11 +216,31 @@ func (mem *member) watchOriginal(ctx context.Context) error {
 			mem.endSuspicionLocked()
 			mem.mu.Unlock()
 		case mem.answersAt(ctx, s.Address) && !mem.isReachedAt(s.Address):
-			mem.setOriginalAnswers(ctx, true)
 			return errOriginalAnswers
 		}
 	}
 	return nil
+}
+
+// confirmOriginal asks again after the manager of this machine has stopped. If nothing answers now, the previous address is
+// forwarded to this machine, whose own manager had answered, and the suspicion ends.
+func (mem *member) confirmOriginal(ctx context.Context) {
+	const attempts = 3
+	address := mem.currentSuspicion().Address
+	for range attempts {
+		if mem.answersAt(ctx, address) {
+			mem.setOriginalAnswers(ctx, true)
+			return
+		}
+		if !wait.Sleep(ctx, originalInterval) {
+			return
+		}
+	}
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	if mem.suspicion.Refusal == "" {
+		mem.endSuspicionLocked()
+	}
 }
 
 // isReachedAt reports whether an address leads to this machine, whose own manager then answers there.

@@ -40,7 +40,10 @@ func (mem *member) keepManager(ctx context.Context) error {
 			}
 			mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "manager side removed", slog.String("node", mem.name()))
 			failures = 0
-		case errors.Is(err, errAddressChanged), errors.Is(err, errOriginalAnswers):
+		case errors.Is(err, errOriginalAnswers):
+			failures = 0
+			mem.confirmOriginal(ctx)
+		case errors.Is(err, errAddressChanged):
 			failures = 0
 		case errors.Is(err, errAddressMissing):
 			failures = 0

@@ -237,6 +237,21 @@ func TestACloneOfTheOnlyManagerStopsWhenItReachesTheOriginal(t *testing.T) {
 	})
 }
 
+func TestTheOnlyManagerIsNoCloneIfItsPreviousAddressLeadsToItself(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		image := m.image()
+		m.shutdown()
+		moved := c.host("moved")
+		moved.shutdown()
+		moved.loadState(image)
+		c.net.forward(m.addr, moved.addr)
+		moved.start()
+		time.Sleep(time.Minute)
+		c.throughout(10*time.Minute, "the moved manager leading", moved.leads)
+	})
+}
+
 func TestACloneWaitsForTheExclusiveLeaseOfTheOriginal(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]

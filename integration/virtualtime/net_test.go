@@ -22,6 +22,8 @@ type network struct {
 	isolated map[string]bool
 	// movedAddress maps hosts without an address on eth0 to their address on eth1.
 	movedAddress map[string]netip.Addr
+	// forwarded maps an address to the host that gets its connections.
+	forwarded map[string]string
 	// closed contains the paths that refuse new connections. Existing connections
 	// continue.
 	closed map[path]bool
@@ -36,7 +38,7 @@ type path struct{ from, to string }
 func newNetwork() *network {
 	return &network{
 		stacks: make(map[string]*stack), held: make(map[path]bool), isolated: make(map[string]bool), movedAddress: make(map[string]netip.Addr), closed: make(map[path]bool),
-		conns: make(map[*conn]struct{}), changed: make(chan struct{}),
+		forwarded: make(map[string]string), conns: make(map[*conn]struct{}), changed: make(chan struct{}),
 	}
 }
 
@@ -78,6 +80,9 @@ func (n *network) split(a, b string, held bool) {
 func (n *network) refuseConns(from, to string, shut bool) {
 	n.change(func() { n.closed[path{from, to}] = shut })
 }
+
+// forward sends new connections for an address to the same port of a host, as a router with DNAT does.
+func (n *network) forward(address, host string) { n.change(func() { n.forwarded[address] = host }) }
 
 // moveAddress removes a host's address from its interface eth0 and assigns other to eth1.
 // The zero address reverses this.
@@ -189,6 +194,9 @@ func (s *stack) dial(ctx context.Context, address string) (net.Conn, error) {
 func (s *stack) try(host, address string) (net.Conn, <-chan struct{}, error) {
 	s.net.mu.Lock()
 	defer s.net.mu.Unlock()
+	if target, ok := s.net.forwarded[host]; ok {
+		host, address = target, target+address[len(host):]
+	}
 	switch to := s.net.stacks[host]; {
 	case s.dead:
 		return nil, nil, errDead
