@@ -27,10 +27,15 @@ func TestTheLogWriterIsNeededFromTheFirstContainer(t *testing.T) {
 		}
 	})
 	task := id.New()
-	if err := c.Remove(task); err != nil || len(c.needed) != 0 {
-		t.Errorf("the removal of a task without pipes: %v, the process is needed: %v", err, len(c.needed) != 0)
+	if err := c.reload(); err != nil || len(c.needed) != 0 {
+		t.Errorf("without a container: %v, the process is needed: %v", err, len(c.needed) != 0)
 	}
 	if _, _, err := c.Create(logs.Task{ID: task, Name: "web.1"}); err != nil || len(c.needed) != 1 {
-		t.Errorf("the first container: %v, the process is needed: %v", err, len(c.needed) != 0)
+		t.Fatalf("the first container: %v, the process is needed: %v", err, len(c.needed) != 0)
+	}
+	<-c.needed
+	// After a reboot a task has a log but no pipes, and only the process may touch the disk of the logs.
+	if err := c.Remove(id.New()); err != nil || len(c.needed) != 1 {
+		t.Errorf("the removal of a task without pipes: %v, the process is needed: %v", err, len(c.needed) != 0)
 	}
 }

@@ -49,7 +49,7 @@ func TestANodeWithoutTasksHasNeighborsWhileTheDataPathIsNeeded(t *testing.T) {
 	want("with an older node and one that is down", 3, 4, 18, 19)
 	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{DataPathFault: &modelv1.DataPathFault{Unreachable: true}})
 	c.Must(clustertest.Delete(logv1.Kind_KIND_TASK, 101))
-	want("with a fault", 3, 4, 18, 19)
+	want("with a fault, whose node and its surroundings get more probes", 3, 4, 10, 11, 12, 18, 19)
 	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{})
 	want("with a task only in an isolated network")
 }
