@@ -25,7 +25,7 @@ func (s networkScope) crossesNodes() bool { return s.kind == inNetwork || s.kind
 // the data path, or a fault of it has not ended.
 func (n *Networks) updateNeighbors(snap *store.Snapshot) {
 	was := n.neighbors
-	now := neighborhood{cluster: snap.Cluster(), level: snap.FeatureLevel(), needed: n.crossingSets > 0}
+	now := neighborhood{cluster: snap.Cluster(), level: snap.FeatureLevel(), needed: n.crossingUses > 0}
 	if sameSettings := was.cluster == now.cluster && was.level == now.level; sameSettings && was.needed == now.needed && !was.nodesChanged {
 		return
 	}

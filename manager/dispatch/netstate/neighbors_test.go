@@ -26,7 +26,7 @@ func TestANodeWithoutTasksHasNeighborsWhileTheDataPathIsNeeded(t *testing.T) {
 	for n := 1; n <= nodes; n++ {
 		observe(n, featurelevel.Sixth, nil)
 	}
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), featurelevel.Sixth, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store, stay: stayTime}).Open(clustertest.ID(1), featurelevel.Sixth, make(chan struct{}, 1)), receivedNetworks{}
 	want := func(when string, neighbors ...uint32) {
 		t.Helper()
 		agent.receive(t.Fatalf, v, false)
@@ -52,4 +52,11 @@ func TestANodeWithoutTasksHasNeighborsWhileTheDataPathIsNeeded(t *testing.T) {
 	want("with a fault, whose node and its surroundings get more probes", 3, 4, 10, 11, 12, 18, 19)
 	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{})
 	want("with a task only in an isolated network")
+	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	c.Must(clustertest.CreateTask(102, 50, 10, 70), clustertest.CreateTask(103, 50, 11, 70))
+	want("with two tasks in a network", 3, 4, 18, 19)
+	c.Must(clustertest.Delete(logv1.Kind_KIND_TASK, 102))
+	want("with one of them", 3, 4, 18, 19)
+	c.Must(clustertest.Delete(logv1.Kind_KIND_TASK, 103))
+	want("while only the node of the first task stays in the network")
 }

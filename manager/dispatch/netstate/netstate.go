@@ -60,8 +60,8 @@ type Networks struct {
 	changedAt  int64
 	departures []departure // in the order of their time
 	neighbors  neighborhood
-	// crossingSets is the number of sets whose scope crosses nodes.
-	crossingSets int
+	// crossingUses counts the uses of objects in scopes that cross nodes. Peers do not count, because they stay after the last task.
+	crossingUses int
 }
 
 // New returns the networks of the state in s.
@@ -298,6 +298,9 @@ func (n *Networks) use(snap *store.Snapshot, s networkScope, k objectKey, by int
 		u.uses = append(u.uses, networkUse{scope: s})
 		n.set(s, k, u.current)
 	}
+	if k.kind != kindPeer && s.crossesNodes() {
+		n.crossingUses += by
+	}
 	if u.uses[i].users += by; u.uses[i].users == 0 && !n.stays(snap, k, &u.uses[i]) {
 		n.release(k, u, i)
 	}
@@ -326,13 +329,6 @@ func (n *Networks) set(s networkScope, k objectKey, o *networkObject) {
 	n.sets[s], n.changed = now, true
 	if now == nil {
 		delete(n.sets, s)
-	}
-	switch {
-	case !s.crossesNodes():
-	case was == nil:
-		n.crossingSets++
-	case now == nil:
-		n.crossingSets--
 	}
 }
 
