@@ -28,6 +28,7 @@ const revocationLimit = time.Second
 type thief struct {
 	c      *cluster
 	holder ca.Holder
+	boot   []byte
 }
 
 // thief copies the identity on a host's disk.
@@ -38,7 +39,7 @@ func (h *host) thief() *thief {
 	if err != nil {
 		h.c.t.Fatal(err)
 	}
-	th := &thief{c: h.c}
+	th := &thief{c: h.c, boot: []byte("of the thief----")}
 	th.holder.Set(cred)
 	return th
 }
@@ -63,7 +64,7 @@ func (th *thief) session(ctx context.Context, m *host) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = s.Send(&dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: []byte("of the thief----")}}})
+	err = s.Send(&dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: th.boot}}})
 	if err == nil || errors.Is(err, io.EOF) { // otherwise the next read returns the reason
 		_, err = s.Recv()
 	}
