@@ -130,6 +130,8 @@ func oldRequest(task []byte) *dispatchv1.SessionRequest {
 		}},
 		Conditions: &dispatchv1.NodeConditions{UnresponsiveTasks: []*modelv1.UnresponsiveTask{{Task: task, Since: 1}, {Task: former, Stuck: true}}},
 	}
+	req.Conditions.Peers = &dispatchv1.PeerReport{Answering: []uint32{7}, Silent: []uint32{1}, Fault: "the port is in use"}
+	req.Conditions.LogDiskFault = &modelv1.LogDiskFault{Cause: modelv1.LogDiskFault_CAUSE_HUNG, Directory: "/var/log/skep", Since: 1}
 	for condition := range modelv1.NodeConditionType_name {
 		req.Conditions.Conditions = append(req.Conditions.Conditions, &modelv1.NodeCondition{Type: modelv1.NodeConditionType(condition), Since: 1})
 	}

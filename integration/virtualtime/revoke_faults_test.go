@@ -91,14 +91,9 @@ func TestRevocationsHoldThroughFaults(t *testing.T) {
 				ms, demoted := all[:4], all[4]
 				ws := c.workers(2, ms[0])
 				ms[0].ready(7)
-				withBoot := func(h *host) *thief { // with another boot id, it would also be refused as a clone
-					th := h.thief()
-					th.boot = ms[0].nodes()[h.name].GetNode().GetStatus().GetBoot()
-					return th
-				}
 				copies := map[string]func(context.Context, *host) error{
-					"the revoked worker":  withBoot(ws[0]).openSession,
-					"the removed worker":  withBoot(ws[1]).openSession,
+					"the revoked worker":  ws[0].thief().openSession,
+					"the removed worker":  ws[1].thief().openSession,
 					"the demoted manager": demoted.thief().getKeyring,
 				}
 				for _, h := range append(ws, demoted) {

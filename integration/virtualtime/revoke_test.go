@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -31,7 +33,7 @@ type thief struct {
 	boot   []byte
 }
 
-// thief copies the identity on a host's disk.
+// thief copies the identity on a host's disk, and the boot id. With another boot id, the managers would refuse it as a clone.
 func (h *host) thief() *thief {
 	h.c.t.Helper()
 	me, _ := h.identity()
@@ -39,7 +41,11 @@ func (h *host) thief() *thief {
 	if err != nil {
 		h.c.t.Fatal(err)
 	}
-	th := &thief{c: h.c, boot: []byte("of the thief----")}
+	boot, err := os.ReadFile(filepath.Join(h.disk, "boot_id"))
+	if err != nil {
+		h.c.t.Fatal(err)
+	}
+	th := &thief{c: h.c, boot: boot}
 	th.holder.Set(cred)
 	return th
 }
