@@ -2033,7 +2033,7 @@ type NetworkTask struct {
 	// Index of the log entry that created the task.
 	CreatedIndex uint64 `protobuf:"varint,7,opt,name=created_index,json=createdIndex,proto3" json:"created_index,omitempty"`
 	// IPv4 address to which the published ports of its service lead. Every node needs it, also
-	// without a task in that network. Empty: the service publishes no port on every node.
+	// without a task in that network. Empty: the service publishes no port on every node, and the task has no floating_ports.
 	PublishedAddress []byte `protobuf:"bytes,8,opt,name=published_address,json=publishedAddress,proto3" json:"published_address,omitempty"`
 	// Ports of its own node that lead to the task.
 	HostPorts []*v1.PublishedPort `protobuf:"bytes,9,rep,name=host_ports,json=hostPorts,proto3" json:"host_ports,omitempty"`
@@ -2048,7 +2048,10 @@ type NetworkTask struct {
 	// Id of the team of its service. Empty: it has none.
 	Team []byte `protobuf:"bytes,13,opt,name=team,proto3" json:"team,omitempty"`
 	// Replaces hostname if the name resolves only in the networks of the team.
-	TeamHostname  string `protobuf:"bytes,14,opt,name=team_hostname,json=teamHostname,proto3" json:"team_hostname,omitempty"`
+	TeamHostname string `protobuf:"bytes,14,opt,name=team_hostname,json=teamHostname,proto3" json:"team_hostname,omitempty"`
+	// Its host ports at the floating addresses. A node without a ready task of its own for such a port sends the connections
+	// to published_address. From feature level 6.
+	FloatingPorts []*FloatingPorts `protobuf:"bytes,15,rep,name=floating_ports,json=floatingPorts,proto3" json:"floating_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2179,6 +2182,13 @@ func (x *NetworkTask) GetTeamHostname() string {
 		return x.TeamHostname
 	}
 	return ""
+}
+
+func (x *NetworkTask) GetFloatingPorts() []*FloatingPorts {
+	if x != nil {
+		return x.FloatingPorts
+	}
+	return nil
 }
 
 // NetworkService is a service that is connected to the networks or publishes ports. It can
@@ -3203,7 +3213,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
 	"\x04ipv6\x18\a \x01(\bR\x04ipv6\x12\x17\n" +
 	"\aof_team\x18\b \x01(\bR\x06ofTeam\x12%\n" +
-	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xd8\x03\n" +
+	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xa0\x04\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -3220,7 +3230,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\vnameservers\x18\v \x03(\tR\vnameservers\x12\x1a\n" +
 	"\bhostname\x18\f \x01(\tR\bhostname\x12\x12\n" +
 	"\x04team\x18\r \x01(\fR\x04team\x12#\n" +
-	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\"\x88\x02\n" +
+	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\x12F\n" +
+	"\x0efloating_ports\x18\x0f \x03(\v2\x1f.skep.dispatch.v1.FloatingPortsR\rfloatingPorts\"\x88\x02\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +
@@ -3421,13 +3432,14 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*FloatingAddress)(nil),      // 51: skep.dispatch.v1.FloatingAddress
 	(*v1.Attachment)(nil),        // 52: skep.model.v1.Attachment
 	(*v1.PublishedPort)(nil),     // 53: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 54: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 55: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 56: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 57: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 58: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 59: skep.model.v1.RegistryAuth
-	(*v1.OneOff)(nil),            // 60: skep.model.v1.OneOff
+	(*FloatingPorts)(nil),        // 54: skep.dispatch.v1.FloatingPorts
+	(*v1.NetworkMembership)(nil), // 55: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 56: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 57: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 58: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 59: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 60: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 61: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3473,42 +3485,43 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	51, // 40: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
 	52, // 41: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
 	53, // 42: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	52, // 43: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	54, // 44: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	53, // 45: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 46: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	55, // 47: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	56, // 48: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	57, // 49: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	33, // 50: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	34, // 51: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	58, // 52: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	59, // 53: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	60, // 54: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	40, // 55: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	29, // 56: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	30, // 57: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	36, // 58: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	35, // 59: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 60: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	12, // 61: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	40, // 62: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	32, // 63: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 64: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	43, // 65: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 66: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	28, // 67: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 68: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 69: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	13, // 70: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	31, // 71: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 72: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 73: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	70, // [70:74] is the sub-list for method output_type
-	66, // [66:70] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	54, // 43: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
+	52, // 44: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	55, // 45: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	53, // 46: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 47: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	56, // 48: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	57, // 49: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	58, // 50: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	33, // 51: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	34, // 52: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	59, // 53: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	60, // 54: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	61, // 55: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	40, // 56: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	29, // 57: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	30, // 58: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	36, // 59: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	35, // 60: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 61: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	12, // 62: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	40, // 63: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	32, // 64: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 65: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	43, // 66: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 67: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	28, // 68: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 69: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 70: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	13, // 71: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	31, // 72: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 73: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 74: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	71, // [71:75] is the sub-list for method output_type
+	67, // [67:71] is the sub-list for method input_type
+	67, // [67:67] is the sub-list for extension type_name
+	67, // [67:67] is the sub-list for extension extendee
+	0,  // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }

@@ -7,6 +7,7 @@
 package dispatchv1
 
 import (
+	v1 "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -75,6 +76,59 @@ func (x *FloatingAddress) GetRank() uint32 {
 	return 0
 }
 
+// FloatingPorts contains the host ports of a task that one floating address serves.
+type FloatingPorts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Ports         []*v1.PublishedPort    `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FloatingPorts) Reset() {
+	*x = FloatingPorts{}
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FloatingPorts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FloatingPorts) ProtoMessage() {}
+
+func (x *FloatingPorts) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FloatingPorts.ProtoReflect.Descriptor instead.
+func (*FloatingPorts) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_floating_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FloatingPorts) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *FloatingPorts) GetPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
 // ProbeAddressRequest asks a node whether a machine on its LAN has an address. The answer takes up to a second. The call fails
 // with FAILED_PRECONDITION if the node cannot announce the address.
 type ProbeAddressRequest struct {
@@ -86,7 +140,7 @@ type ProbeAddressRequest struct {
 
 func (x *ProbeAddressRequest) Reset() {
 	*x = ProbeAddressRequest{}
-	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[1]
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -98,7 +152,7 @@ func (x *ProbeAddressRequest) String() string {
 func (*ProbeAddressRequest) ProtoMessage() {}
 
 func (x *ProbeAddressRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[1]
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -111,7 +165,7 @@ func (x *ProbeAddressRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeAddressRequest.ProtoReflect.Descriptor instead.
 func (*ProbeAddressRequest) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_floating_proto_rawDescGZIP(), []int{1}
+	return file_skep_dispatch_v1_floating_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ProbeAddressRequest) GetAddress() string {
@@ -131,7 +185,7 @@ type ProbeAddressResponse struct {
 
 func (x *ProbeAddressResponse) Reset() {
 	*x = ProbeAddressResponse{}
-	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[2]
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -143,7 +197,7 @@ func (x *ProbeAddressResponse) String() string {
 func (*ProbeAddressResponse) ProtoMessage() {}
 
 func (x *ProbeAddressResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[2]
+	mi := &file_skep_dispatch_v1_floating_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -156,7 +210,7 @@ func (x *ProbeAddressResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeAddressResponse.ProtoReflect.Descriptor instead.
 func (*ProbeAddressResponse) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_floating_proto_rawDescGZIP(), []int{2}
+	return file_skep_dispatch_v1_floating_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ProbeAddressResponse) GetHardwareAddress() string {
@@ -170,10 +224,13 @@ var File_skep_dispatch_v1_floating_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_floating_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/floating.proto\x12\x10skep.dispatch.v1\"?\n" +
+	"\x1fskep/dispatch/v1/floating.proto\x12\x10skep.dispatch.v1\x1a\x19skep/model/v1/model.proto\"?\n" +
 	"\x0fFloatingAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04rank\x18\x02 \x01(\rR\x04rank\"/\n" +
+	"\x04rank\x18\x02 \x01(\rR\x04rank\"]\n" +
+	"\rFloatingPorts\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x122\n" +
+	"\x05ports\x18\x02 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\"/\n" +
 	"\x13ProbeAddressRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\"A\n" +
 	"\x14ProbeAddressResponse\x12)\n" +
@@ -191,18 +248,21 @@ func file_skep_dispatch_v1_floating_proto_rawDescGZIP() []byte {
 	return file_skep_dispatch_v1_floating_proto_rawDescData
 }
 
-var file_skep_dispatch_v1_floating_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_skep_dispatch_v1_floating_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_skep_dispatch_v1_floating_proto_goTypes = []any{
 	(*FloatingAddress)(nil),      // 0: skep.dispatch.v1.FloatingAddress
-	(*ProbeAddressRequest)(nil),  // 1: skep.dispatch.v1.ProbeAddressRequest
-	(*ProbeAddressResponse)(nil), // 2: skep.dispatch.v1.ProbeAddressResponse
+	(*FloatingPorts)(nil),        // 1: skep.dispatch.v1.FloatingPorts
+	(*ProbeAddressRequest)(nil),  // 2: skep.dispatch.v1.ProbeAddressRequest
+	(*ProbeAddressResponse)(nil), // 3: skep.dispatch.v1.ProbeAddressResponse
+	(*v1.PublishedPort)(nil),     // 4: skep.model.v1.PublishedPort
 }
 var file_skep_dispatch_v1_floating_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: skep.dispatch.v1.FloatingPorts.ports:type_name -> skep.model.v1.PublishedPort
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_floating_proto_init() }
@@ -216,7 +276,7 @@ func file_skep_dispatch_v1_floating_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_floating_proto_rawDesc), len(file_skep_dispatch_v1_floating_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
