@@ -65,7 +65,7 @@ type Config struct {
 	// Hello holds version, feature level, boot and incarnation. The agent fills in
 	// cluster, node and history, and draws an incarnation if there is none. Required.
 	Hello *rpcv1.Hello
-	// Description holds what the runtime does not know: hostname, address, version,
+	// Description holds what the runtime does not know: hostname, version,
 	// engine labels. Its fields override those of the runtime's description.
 	Description *modelv1.NodeDescription
 	// OnDesiredState receives the desired state of this node. It must not block.
@@ -93,7 +93,7 @@ type Config struct {
 	HostRoutes func() ([]string, error)
 	// HostAddresses returns the IP addresses of the host. May be nil.
 	HostAddresses func() ([]string, error)
-	// DataAddress returns the IPv4 address for the packets between hosts if that in Description is an IPv6
+	// DataAddress returns the IPv4 address for the packets between hosts if that of SetAddress is an IPv6
 	// address, and the zero address if there is none. May be nil.
 	DataAddress func() netip.Addr
 	// LogDiskFault returns why the logs of containers cannot be written, or nil. It must not block. May be nil.
@@ -144,6 +144,7 @@ type Agent struct {
 	// wireguardKeys are the arguments of SetWireGuardKeys.
 	wireguardKeys [2][]byte
 	networkFault  string   // see SetNetworkFault
+	address       string   // see SetAddress
 	keptPorts     []string // see SetKeptPorts
 	subnets, held []string // see SetFloating
 	// promotionFault is the argument of SetPromotionFault.

@@ -26,6 +26,16 @@ const (
 	unavailableWarnAfter = 30 * time.Second
 )
 
+// SetAddress sends the managers the address at which other nodes reach this one, if the address has changed. It never blocks.
+func (a *Agent) SetAddress(host string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if host != a.address {
+		a.address = host
+		wait.Notify(a.changed)
+	}
+}
+
 // SetTrustDigest sends the digest of the node's trusted roots to the managers if it has changed.
 // It never blocks.
 func (a *Agent) SetTrustDigest(digest []byte) {
@@ -88,7 +98,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
-	d.Subnets, d.FloatingAddresses = a.subnets, a.held
+	d.Address, d.Subnets, d.FloatingAddresses = a.address, a.subnets, a.held
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()
 	}

@@ -76,13 +76,16 @@ func (n *Node) addresses() addresses {
 	return hostAddresses{}
 }
 
-// updateAddress updates the address of a running membership. It logs once that the address is
-// missing, and once that it is back.
+// updateAddress updates the address of a running membership, and reports it to the managers. It logs once that the
+// address is missing, and once that the address is back.
 func (mem *member) updateAddress(ctx context.Context) {
 	mem.mu.Lock()
 	defer mem.mu.Unlock()
 	was := mem.addressErr
 	mem.me, mem.addressErr = mem.node.updateAddress(ctx, mem.me)
+	if mem.agent != nil { // the first call comes before the agent exists
+		mem.agent.SetAddress(endpoint{advertise: mem.me.Settings.Advertise}.host())
+	}
 	addr := slog.String("addr", mem.me.Settings.Advertise)
 	switch {
 	case mem.addressErr != nil && (was == nil || was.Error() != mem.addressErr.Error()):

@@ -76,15 +76,17 @@ func (mem *member) awaitAddress(ctx context.Context, v view, err error) {
 	}
 }
 
-// pause waits for d, or until changed is closed or ctx ends.
-func (mem *member) pause(ctx context.Context, d time.Duration, changed <-chan struct{}) {
+// pause waits for d. It returns true at once if changed is closed or ctx ends.
+func (mem *member) pause(ctx context.Context, d time.Duration, changed <-chan struct{}) (interrupted bool) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
 	case <-changed:
 	case <-t.C:
+		return false
 	}
+	return true
 }
 
 // manageOnce performs the next step for the current state.
@@ -127,14 +129,8 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 		return mem.witness(ctx, v, w)
 	}
 	mem.setFault(nil) // of a promotion that was withdrawn
-	if v.addressErr != nil {
-		mem.pause(ctx, addressCheckInterval, v.changed)
+	for !mem.pause(ctx, addressCheckInterval, v.changed) {
 		mem.updateAddress(ctx)
-		return nil
-	}
-	select {
-	case <-ctx.Done():
-	case <-v.changed:
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		Node: mem.identity.Node, Cluster: mem.identity.Cluster, Hello: n.hello(), Dial: mem.dialSession, Managers: mem.firstManagers(), Named: me.Settings.GivenManagers.GetManagers(),
 		Description: &modelv1.NodeDescription{
 			Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel,
-			Address: endpoint{advertise: me.Settings.Advertise}.host(), DataAddressChosen: me.Settings.DataPath != "", Fips: n.cfg.FIPS,
+			DataAddressChosen: me.Settings.DataPath != "", Fips: n.cfg.FIPS,
 			DockerSockets: describeSockets(n.cfg.DockerSockets),
 		},
 		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
@@ -136,6 +136,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	if err != nil {
 		return nil, errors.Join(err, mem.runtime.Close())
 	}
+	mem.agent.SetAddress(endpoint{advertise: me.Settings.Advertise}.host())
 	mem.agent.SetTrustDigest(trusts[:])
 	mem.agent.SetKeptPorts(mem.network.KeptPorts())
 	mem.wireguardKey = network.PublicKey(key)
