@@ -39,7 +39,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Usage:     "connect ports of this machine with those of a running task",
 		ArgsUsage: "SERVICE|TASK [LOCAL:]PORT...",
 		Description: "The command listens at 127.0.0.1:LOCAL until it is interrupted, and carries each TCP connection to PORT in the container. " +
-			"LOCAL is PORT by default, and 0 chooses a free port. For a service, each connection goes to the healthy task with the lowest slot.",
+			"LOCAL is PORT by default, and 0 chooses a free port. For a service, each connection goes to the healthy task with the lowest slot that is not a canary.",
 		Flags: []cli.Flag{conn.TimeoutFlag(conn.AnswerTimeout)},
 		Action: func(c *cli.Context) error {
 			return (&forwarder{s: s, c: c, ref: c.Args().First(), slots: make(chan struct{}, maxConnections)}).run(c.Context)

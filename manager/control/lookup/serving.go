@@ -4,15 +4,18 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// ServingTask is [RunningTask], but for the name of a service it chooses a task: the lowest slot that serves. If none does, it
-// takes one that is not healthy yet.
+// ServingTask is [RunningTask], but for the name of a service it chooses a task: the lowest slot that serves, and a canary
+// only if no other task serves. If no task serves, it takes one that is not healthy yet.
 func ServingTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 	var running []*store.Task
-	if svc := snap.ServiceByName(ref); svc != nil {
+	svc := snap.ServiceByName(ref)
+	if svc != nil {
 		for t := range snap.TasksByService(idOf(svc.GetId())) {
 			if HasContainer(t) {
 				running = append(running, t)
@@ -23,16 +26,18 @@ func ServingTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 		return RunningTask(snap, ref)
 	}
 	return slices.MinFunc(running, func(a, b *store.Task) int {
-		return cmp.Or(cmp.Compare(servingRank(a), servingRank(b)), cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.CreatedIndex, b.CreatedIndex))
+		return cmp.Or(cmp.Compare(servingRank(svc, a), servingRank(svc, b)), cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.CreatedIndex, b.CreatedIndex))
 	}), nil
 }
 
-// servingRank orders tasks with a container: healthy ones, starting ones, and those that are to stop.
-func servingRank(t *store.Task) int {
+// servingRank orders tasks with a container: healthy ones, healthy canaries, starting ones, and those that are to stop.
+func servingRank(svc *modelv1.Service, t *store.Task) int {
 	switch {
 	case !isWanted(t):
-		return 2
+		return 3
 	case t.Observed != taskstate.Running:
+		return 2
+	case rollout.Of(svc).Canaries > 0 && t.Revision != svc.GetCurrent():
 		return 1
 	}
 	return 0

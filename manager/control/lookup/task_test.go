@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -55,4 +56,29 @@ func TestTheNameOfAServiceWithoutTasksIsNoBeginningOfAnID(t *testing.T) {
 	w.PutService(empty)
 	_, err := ServingTask(w.Snapshot(), name)
 	w.WantRefusal(err, errdefs.IsNotFound, "service "+name+" has no task", "ctl explain "+name)
+}
+
+func TestACanaryServesAForwardOnlyIfNoOtherTaskDoes(t *testing.T) {
+	t.Parallel()
+	w, num := swarmtest.New(t), swarmtest.Num
+	w.Init(3, nil, false)
+	web := w.PutService(swarmtest.Web())
+	svc := proto.CloneOf(w.Snapshot().Service(web))
+	svc.Target, svc.LastRevision, svc.Canaries = 2, 2, 1
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: web.Bytes(), Number: 2, Template: swarmtest.Web().GetTemplate()}}},
+		&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}},
+		&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+			Id: num(21).Bytes(), Service: web.Bytes(), Revision: 2, Slot: 1, Node: num(1).Bytes(), Desired: taskstate.Running,
+		}}},
+		&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+			Task: num(21).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Running},
+		}}})
+	w.Task(22, web, 2, 2, taskstate.Starting)
+	if got, err := ServingTask(w.Snapshot(), "web"); err != nil || got.ID != num(21) {
+		t.Errorf("beside a starting task: got %v, %v; want the canary", got, err)
+	}
+	w.Task(23, web, 3, 3, taskstate.Running)
+	if got, err := ServingTask(w.Snapshot(), "web"); err != nil || got.ID != num(23) {
+		t.Errorf("beside a healthy task: got %v, %v; want that task", got, err)
+	}
 }
