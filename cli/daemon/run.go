@@ -62,6 +62,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 	case c.Bool("fips") && !fips:
 		return startInFIPS()
 	}
+	inherited := ownUmask.set() // after startInFIPS, because the new process needs the inherited one too
 	warnMissingHelpers(log, helpers)
 	firstgc.End()
 	tuneGC(s.Getenv)
@@ -75,8 +76,8 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		ImageCleanupAbove: c.Int("image-cleanup-above"), Devices: devices, UsernsIDs: ids, GenericResources: generic,
 		CredentialHelpers: helpers, CredentialHelperEnv: helperEnv(os.Environ()),
 		BootIDFile: s.Getenv("SKEP_BOOT_ID_FILE"), TunnelOnly: s.Getenv("SKEP_TUNNEL_ONLY") == "1", HostDown: hostShutdown(ctx), Metrics: address, Log: log,
-		UnlockCommand: c.String("unlock-command"), UnlockEnv: unlockEnv(s.Getenv),
-		BackupCommand: strings.TrimSpace(c.String("backup-command")), BackupEnv: append(unlockEnv(s.Getenv), helperEnv(os.Environ())...),
+		UnlockCommand: inherited.forCommand(c.String("unlock-command")), UnlockEnv: unlockEnv(s.Getenv),
+		BackupCommand: inherited.forCommand(strings.TrimSpace(c.String("backup-command"))), BackupEnv: append(unlockEnv(s.Getenv), helperEnv(os.Environ())...),
 		DockerSockets: sockets, DockerAPI: dockerAPI(log), FIPS: fips, FIPSModule: module,
 	}, func() { log.Info("daemon is ready", "run_dir", c.String("run-dir")) })
 }
