@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
@@ -21,7 +22,7 @@ func Fault(ctx context.Context) error {
 		return err
 	}
 	return netns.DoNew(func() error {
-		k, err := netlink.NewHandle()
+		k, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return fmt.Errorf("open netlink: %w", err)
 		}
@@ -44,7 +45,7 @@ func Fault(ctx context.Context) error {
 // It returns nil if it can. Like Fault, it leaves the host as it is.
 func EncryptionFault() error {
 	return netns.DoNew(func() error {
-		k, err := netlink.NewHandle()
+		k, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return fmt.Errorf("open netlink: %w", err)
 		}
