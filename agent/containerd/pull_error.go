@@ -135,7 +135,7 @@ func tlsHint(registry string, asked *url.Error) string {
 	case errors.Is(asked, http.ErrSchemeMismatch) || string(header.RecordHeader[:]) == "HTTP/":
 		return fmt.Sprintf(`; to allow plain HTTP, write server = "http://%s" into %s on each node`, hostOf(asked.URL), file)
 	case errors.As(asked, new(x509.UnknownAuthorityError)):
-		return fmt.Sprintf(`; to trust its CA, write ca = "FILE" into %s on each node`, file)
+		return fmt.Sprintf(`; to trust its CA, add it to the system and restart the daemon, or write ca = "FILE" into %s on each node`, file)
 	}
 	return ""
 }
