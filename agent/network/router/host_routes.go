@@ -22,7 +22,7 @@ const (
 )
 
 // HostRoutes returns the IPv4 networks to which this host has a route, the largest ones first. Containers in
-// a network with the same addresses cannot reach the machines there.
+// a network with the same addresses cannot reach the machines there. All routing tables count, because VPNs use their own.
 func HostRoutes() ([]string, error) {
 	k, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -33,7 +33,9 @@ func HostRoutes() ([]string, error) {
 }
 
 func hostRoutes(k *netlink.Handle) ([]string, error) {
-	routes, err := netns.List(func() ([]netlink.Route, error) { return k.RouteList(nil, netlink.FAMILY_V4) })
+	routes, err := netns.List(func() ([]netlink.Route, error) {
+		return k.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("list the host's routes: %w", err)
 	}

@@ -57,7 +57,8 @@ func TestHostRoutesAreTheLargestNetworksThatTheHostReaches(t *testing.T) {
 		add(destination, unix.RTN_UNICAST)
 	}
 	add("172.16.0.0/12", unix.RTN_UNREACHABLE)
-	if got, err := hostRoutes(k.Handle); err != nil || !slices.Equal(got, []string{"10.0.0.0/8", "10.99.0.0/24", "192.168.7.0/24"}) {
+	must(t, k.RouteAdd(&netlink.Route{Dst: netns.IPNet(netip.MustParsePrefix("10.52.0.0/25")), LinkIndex: link.Attrs().Index, Table: 52}))
+	if got, err := hostRoutes(k.Handle); err != nil || !slices.Equal(got, []string{"10.0.0.0/8", "10.99.0.0/24", "192.168.7.0/24", "10.52.0.0/25"}) {
 		t.Errorf("routes %v, %v; want those to networks, the largest first", got, err)
 	}
 	for i := range maxHostRoutes {
