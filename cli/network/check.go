@@ -48,7 +48,7 @@ func check(s *iostreams.Streams) *cli.Command {
 		Usage:     "show why containers do not reach others",
 		ArgsUsage: "[FROM TO]",
 		Description: "Without arguments, it checks the container network of this host and its links to the other nodes. With arguments, it shows the first reason why the task FROM " +
-			"does not reach TO. FROM is a task: SERVICE.SLOT, a service or an id. TO can also be an IP address, or a published port such as :8080 or :53/udp. " +
+			"does not reach TO. FROM is a task: SERVICE.SLOT, a service or an id. TO can also be an IP address, or a published port such as :8080, :53/udp or FLOATING-ADDRESS:8080. " +
 			"The node of the task answers. A manager finds it if it is not this host; for this host the command needs no manager. \"ctl node inspect\" shows the links of other nodes. NODE is the number of a node in the networks. ENCRYPTION is off, or shows what encrypts: the kernel or " +
 			"a process. WireGuard repeats the handshake about every two minutes. " +
 			"Lines with \"not checked\" name the parts of the way that the command cannot examine. It never tests whether a program listens at TO. The exit code is 1 if there is a fault.",

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -9,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
@@ -44,6 +46,17 @@ func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
 	add(4, 4, api, front, "10.0.1.24")
 	s.Hosts[5] = "fd99::15"
 	add(6, 5, api, front, "10.0.1.26")
+	s.Floating = map[string][]uint32{"10.99.0.100": {2}, "fd99::100": {2}}
+	for i, address := range []string{"10.0.3.21", "10.0.3.22", "10.0.3.23"} {
+		x := add(1, 2, s.Service(fmt.Sprint("proxy", i), closed, ""), closed, address)
+		x.HostPorts, x.Ready = []*modelv1.PublishedPort{{Published: uint32(440 + i), Target: 80}}, i != 1
+		if i < 2 {
+			networktest.Forward(x, "10.99.0.100", "fd99::100")
+		} else {
+			x.Node = 1
+			networktest.Withhold(x, "10.99.0.100")
+		}
+	}
 	parsed := networktest.Parse(t, s.StateOf(1))
 	for _, test := range []struct{ from, to, want string }{
 		{"web.1", "api", ""}, {"web", "api.1", ""}, {"web.1", "10.0.1.3", ""}, {"web.1", "10.0.1.21", ""}, {"web.1", networktest.TaskID(first).String(), ""},
@@ -83,6 +96,12 @@ func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
 		{"web.1", "api:80", `"api:80" is no IP address: want a service, a task or an address without a port, or a published port such as :8080`},
 		{"web.1", ":8080", "service idle has no running task"},
 		{"web.1", ":8080/udp", "no service publishes port 8080/udp on this node"},
+		{"web.1", "10.99.0.100:440", ""}, {"web.1", "10.99.0.100:8081", ""}, {"web.1", ":442", ""},
+		{"web.1", ":440", "no service publishes port 440/tcp on this node"},
+		{"web.1", "[fd99::100]:440", "network front has no IPv6 addresses"},
+		{"web.1", "10.99.0.100:441", "service proxy1 has no running task"},
+		{"web.1", "10.99.0.100:442", `this floating address does not serve port 442/tcp: see "ctl explain 10.99.0.100"`},
+		{"web.1", "10.99.0.100:440/udp", `this floating address does not serve port 440/udp: see "ctl explain 10.99.0.100"`},
 		{"web.1", ":80x", `":80x" is no port: want for example :8080 or :53/udp`},
 	} {
 		from, err := findLocal(parsed, test.from)

@@ -51,7 +51,7 @@ func faultsOf(s *state.State, want plan.Objects, have Observation, now time.Time
 	return slices.Concat(
 		links, settingFaults(have.Settings), tableFaults("router", have.WantRouterTables, have.RouterTables),
 		routeFaults(s, want, have.Objects, broken), ipv6Faults(routeFaults(s, have.WantIPv6, have.IPv6, broken)), addressFaults(s), nodeFaults(s, want, have, now),
-		tableFaults("host", have.WantHostTables, have.HostTables), refusalFaults(have.Firewalls.Findings),
+		tableFaults("host", have.WantHostTables, have.HostTables), aliasFaults(have.Unrouted), refusalFaults(have.Firewalls.Findings),
 		connectionFaults("router", have.RouterConnections), connectionFaults("host", have.HostConnections),
 	)
 }
@@ -102,6 +102,14 @@ func settingFaults(settings []Setting) (faults []fault) {
 				ipv6: strings.HasPrefix(s.Name, "ipv6/"),
 			})
 		}
+	}
+	return faults
+}
+
+func aliasFaults(unrouted []netip.Prefix) (faults []fault) {
+	for _, p := range unrouted {
+		text := fmt.Sprintf("the host's route to %s is missing, so floating addresses do not serve ports with mode=host", p)
+		faults = append(faults, fault{text: text, outside: true, ipv6: p.Addr().Is6()})
 	}
 	return faults
 }

@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -26,6 +27,8 @@ type Observation struct {
 	// Links contains the links that are on, with their MTU. Only plan.HostLink is not in the router.
 	Links    map[string]int
 	Settings []Setting
+	// Unrouted contains the aliases of floating addresses that the host does not route to its router, see [plan.Aliases].
+	Unrouted []netip.Prefix
 	// RouterConnections and HostConnections are those that the kernel tracks in each namespace.
 	RouterConnections, HostConnections Connections
 	// The tables of the router and the host, and how they would be with the rules of the plan.

@@ -22,6 +22,9 @@ func DrawState(t *rapid.T, ids []id.ID) *dispatchv1.NetworkState {
 			delete(s.Hosts, n+1)
 		}
 	}
+	if rapid.Bool().Draw(t, "floating addresses") {
+		s.Floating = map[string][]uint32{"10.99.0.100": {1}, "fd99::100": {2}}
+	}
 	for i := range rapid.IntRange(1, 3).Draw(t, "networks") {
 		n := s.Network("n", netip.AddrFrom4([4]byte{10, 0, byte(i), 0}).String()+"/24")
 		n.Id = ids[i].Bytes()
@@ -40,10 +43,22 @@ func DrawState(t *rapid.T, ids []id.ID) *dispatchv1.NetworkState {
 			x.Stopping = !x.GetReady() && rapid.Bool().Draw(t, "stopping")
 			if rapid.IntRange(0, 3).Draw(t, "host port") == 0 {
 				x.HostPorts = []*modelv1.PublishedPort{{Published: uint32(8080 + j), Target: 80, Protocol: UDP}}
+				drawFloatingPorts(t, x)
 			}
 		}
 	}
 	return s.StateOf(1)
+}
+
+func drawFloatingPorts(t *rapid.T, x *dispatchv1.NetworkTask) {
+	for _, address := range []string{"10.99.0.100", "fd99::100"} {
+		switch rapid.IntRange(0, 3).Draw(t, "decision of the managers") {
+		case 0, 1:
+			Forward(x, address)
+		case 2:
+			Withhold(x, address)
+		}
+	}
 }
 
 // DrawChange returns a state with other tasks and ports of the same services. It shares the messages

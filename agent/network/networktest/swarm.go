@@ -169,6 +169,21 @@ func (s *Swarm) Task(node uint32, svc *dispatchv1.NetworkService, n *dispatchv1.
 	return t
 }
 
+// Forward lets floating addresses forward all host ports of a task to it.
+func Forward(t *dispatchv1.NetworkTask, addresses ...string) {
+	t.PublishedAddress = t.GetAttachments()[0].GetAddress()
+	for _, a := range addresses {
+		t.FloatingPorts = append(t.FloatingPorts, &dispatchv1.FloatingPorts{Address: a, Ports: t.GetHostPorts()})
+	}
+}
+
+// Withhold records that floating addresses forward none of the host ports of a task.
+func Withhold(t *dispatchv1.NetworkTask, addresses ...string) {
+	for _, a := range addresses {
+		t.FloatingPorts = append(t.FloatingPorts, &dispatchv1.FloatingPorts{Address: a})
+	}
+}
+
 // Attachments returns a list with one address in a network.
 func Attachments(n *dispatchv1.Network, address string) []*modelv1.Attachment {
 	return []*modelv1.Attachment{{Network: n.GetId(), Address: netip.MustParseAddr(address).AsSlice()}}

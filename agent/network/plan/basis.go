@@ -84,7 +84,7 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 	if unchanged || !onlyServices || ports != b.State.HasPorts() { // the first port needs more than its own objects
 		return before, after, ErrManyChanges
 	}
-	if ports && (b.State.SharesPorts(services) || next.State.SharesPorts(services)) {
+	if mayShare := ports || len(next.State.Floating) > 0; mayShare && (b.State.SharesPorts(services) || next.State.SharesPorts(services)) {
 		return before, after, ErrManyChanges
 	}
 	if b.tunnels == nil {

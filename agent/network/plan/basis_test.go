@@ -178,6 +178,8 @@ func (o *Objects) replace(t *rapid.T, old, next Objects) {
 	replacePart(o.Ready, old.Ready, next.Ready)
 	maps.DeleteFunc(o.UDPPorts, func(port uint16, _ map[netip.AddrPort]none) bool { _, was := old.UDPPorts[port]; return was })
 	maps.Copy(o.UDPPorts, next.UDPPorts)
+	maps.DeleteFunc(o.FloatingUDPPorts, func(at netip.AddrPort, _ FloatingUDPPort) bool { return hasKey(old.FloatingUDPPorts, at) })
+	maps.Copy(o.FloatingUDPPorts, next.FloatingUDPPorts)
 	maps.DeleteFunc(o.Containers, func(x id.ID, _ Container) bool { _, was := old.Containers[x]; return was })
 	maps.Copy(o.Containers, next.Containers)
 	replaceRules(t, o.Router, old.Router, next.Router)
@@ -188,6 +190,7 @@ func (o *Objects) compare(t *rapid.T, want Objects) {
 	for _, x := range [][2]any{
 		{o.Routes, want.Routes}, {o.Rules, want.Rules}, {o.Neighbours, want.Neighbours}, {o.Tunnels, want.Tunnels}, {o.Ready, want.Ready},
 		{o.UDPPorts, want.UDPPorts}, {o.Containers, want.Containers}, {o.Router, want.Router}, {o.Host, want.Host}, {o.VXLAN, want.VXLAN}, {o.WireGuard, want.WireGuard},
+		{o.FloatingUDPPorts, want.FloatingUDPPorts},
 	} {
 		if !reflect.DeepEqual(x[0], x[1]) && fmt.Sprint(x[:]...) != "map[] map[]" { // nil is an empty map
 			t.Fatalf("after the change: %v\nwant %v", x[0], x[1])

@@ -66,6 +66,7 @@ func planIPv6(s *state.State, o Objects, u Underlay, h IPv6Host) Objects {
 		v6.Host.addRouterOnly(h.RouterOnly)
 		v6.Host.addFloating(s, netip.Addr.Is6)
 	}
+	v6.addFloatingTargets(o.floating, netip.Addr.Is6)
 	return v6
 }
 

@@ -39,6 +39,9 @@ func (p Plans) confineTeams(s *state.State) {
 			p.addTeamTask(s, t)
 		}
 	}
+	for port := range p.IPv4.floating {
+		p.routerFor(port.Address).Elements[floatingElement(port)] = ""
+	}
 	for _, r := range []Ruleset{p.IPv4.Router, p.IPv6.Router} {
 		for port := range p.IPv4.ports {
 			r.Elements[Element{"own_ports", port.String()}] = ""

@@ -75,6 +75,11 @@ func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, err
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
 	}
+	if len(s.Floating) > 0 { // before the rules that use the route
+		if err := host.routeAliases(plan.Aliases, plan.RouterAddress.Addr()); err != nil {
+			return nil, err
+		}
+	}
 	return r.correct(ctx, c, host, router, next, closed)
 }
 
@@ -262,6 +267,9 @@ func (r *Router) create(host *kernel) (*kernel, error) {
 		r.firewall, r.ipv6Links = nftables.Firewall{}, nil
 		if r.udpPorts == nil {
 			r.udpPorts = plan.UDPPorts{} // a host without a router publishes none
+		}
+		if r.floatingUDPPorts == nil {
+			r.floatingUDPPorts = plan.FloatingUDPPorts{}
 		}
 	}
 	if err := netns.Create(path); err != nil {

@@ -18,11 +18,14 @@ type cleanup struct {
 	silent, lost  map[netip.Addr]none // see [plan.Objects]
 	// The UDP ports that were published, and those that are.
 	oldPorts, ports plan.UDPPorts
+	// The same for the host ports at floating addresses.
+	oldFloating, floating plan.FloatingUDPPorts
 }
 
 // newCleanup returns what is left to do after a change from old to next, which are parts of the plans.
 func newCleanup(old, next plan.Objects, gone map[netip.Addr]none) *cleanup {
 	c := &cleanup{gone: gone, silent: next.Silent, lost: next.Lost(), oldPorts: old.UDPPorts, ports: next.UDPPorts}
+	c.oldFloating, c.floating = old.FloatingUDPPorts, next.FloatingUDPPorts
 	c.ready, c.unready = diff.Maps(next.Ready, old.Ready)
 	return c
 }
@@ -39,24 +42,37 @@ func (r *Router) takeCleanups() *cleanup {
 		for a := range c.unready {
 			delete(r.ready, a)
 		}
-		if maps.Copy(r.ready, c.ready); c.oldPorts.Equal(c.ports) {
-			continue
+		maps.Copy(r.ready, c.ready)
+		if !c.oldPorts.Equal(c.ports) {
+			all.oldPorts, all.ports = r.udpPorts, replacePorts(all.ports, r.udpPorts, c.oldPorts, c.ports)
 		}
-		if all.ports == nil {
-			all.oldPorts, all.ports = r.udpPorts, maps.Clone(r.udpPorts)
+		if !c.oldFloating.Equal(c.floating) {
+			all.oldFloating, all.floating = r.floatingUDPPorts, replacePorts(all.floating, r.floatingUDPPorts, c.oldFloating, c.floating)
 		}
-		for p := range c.oldPorts {
-			delete(all.ports, p)
-		}
-		maps.Copy(all.ports, c.ports)
 	}
 	r.cleanups = nil
 	return all
 }
 
+// replacePorts returns all with the ports of next instead of those of old. If all is nil, it begins with a copy of known.
+func replacePorts[M ~map[K]V, K comparable, V any](all, known, old, next M) M {
+	if all == nil {
+		all = maps.Clone(known)
+	}
+	for p := range old {
+		delete(all, p)
+	}
+	maps.Copy(all, next)
+	return all
+}
+
 // isDone reports whether the kernel has no connections to delete.
 func (c *cleanup) isDone() bool {
-	return len(c.gone)+len(c.unready)+len(c.silent) == 0 && c.oldPorts.Equal(c.ports)
+	return len(c.gone)+len(c.unready)+len(c.silent) == 0 && !c.changesPorts()
+}
+
+func (c *cleanup) changesPorts() bool {
+	return !c.oldPorts.Equal(c.ports) || !c.oldFloating.Equal(c.floating)
 }
 
 // Complete does the part of the last update for which no container waits: it deletes the connections that would go on to a
@@ -89,7 +105,8 @@ func (r *Router) cleanUpAll(host, router *kernel, want plan.Objects, u plan.Unde
 	r.cleanups = nil // those of Avoid, which want includes
 	err := r.beside(func() error {
 		return errors.Join(router.deleteUnanswered(want.Silent), router.deleteBusyFlows(want.Lost()), r.deleteRouterFlows(router, want.Ready, gone),
-			r.deleteFloatingFlows(host, want), r.deletePortFlows(host, router, want.UDPPorts), r.deleteUntranslated(host, router, want), host.deleteLoopbackFlows(u.Listeners))
+			r.deleteFloatingFlows(host, want), r.deletePortFlows(host, router, want.UDPPorts), r.deleteFloatingPortFlows(host, router, want.FloatingUDPPorts),
+			r.deleteUntranslated(host, router, want), host.deleteLoopbackFlows(u.Listeners))
 	})
 	if err != nil {
 		r.last, r.cleanups = nil, nil
@@ -126,9 +143,9 @@ func (r *Router) deleteFlowsOf(router *kernel, c *cleanup) error {
 	return err
 }
 
-// deletePortFlowsOf does the same as deletePortFlows if a port has changed.
+// deletePortFlowsOf does the same as deletePortFlows and deleteFloatingPortFlows if a port has changed.
 func (r *Router) deletePortFlowsOf(router *kernel, c *cleanup) error {
-	if c.oldPorts.Equal(c.ports) {
+	if !c.changesPorts() {
 		return nil
 	}
 	host, err := openKernel(r.cfg.HostNamespace)
@@ -136,5 +153,11 @@ func (r *Router) deletePortFlowsOf(router *kernel, c *cleanup) error {
 		return err
 	}
 	defer host.close()
-	return r.deletePortFlows(host, router, c.ports)
+	if !c.oldPorts.Equal(c.ports) {
+		err = r.deletePortFlows(host, router, c.ports)
+	}
+	if !c.oldFloating.Equal(c.floating) {
+		err = errors.Join(err, r.deleteFloatingPortFlows(host, router, c.floating))
+	}
+	return err
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/agent/network/tunnel"
+	"github.com/skep-project/skep/internal/containerip"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -81,6 +82,9 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	}
 	have.Links = map[string]int{}
 	observeLink(have, link)
+	if err := host.observeAliases(have, s, link, plan.Aliases); err != nil {
+		return want, err
+	}
 	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err
 	}
@@ -93,6 +97,11 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	}
 	all := basis.Plan()
 	want, have.WantIPv6 = all.IPv4, all.IPv6
+	if have.WantIPv6.Host.Rules != "" {
+		if err := host.observeAliases(have, s, link, containerip.ToIPv6Prefix(plan.Aliases)); err != nil {
+			return want, err
+		}
+	}
 	return want, host.Do(func() error {
 		if have.WantIPv6.Host.Rules != "" {
 			if err := observeSettings(have, "host", [][2]string{{forwardingIPv6, "1"}}); err != nil {

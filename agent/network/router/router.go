@@ -87,8 +87,9 @@ type Router struct {
 	// flows were deleted; nil: unknown.
 	ready    map[netip.Addr]none
 	udpPorts plan.UDPPorts
-	// floating contains the floating addresses for which they were deleted.
-	floating []netip.Addr
+	// floating contains the floating addresses for which they were deleted, and floatingUDPPorts the host ports there; nil: unknown.
+	floating         []netip.Addr
+	floatingUDPPorts plan.FloatingUDPPorts
 	// local contains the addresses of this node's containers at the last update that succeeded.
 	local map[netip.Addr]none
 	// last is what the kernel's objects match; nil: unknown.
@@ -227,6 +228,7 @@ func (r *Router) Remove(ctx context.Context) error {
 	r.Close()
 	r.cleanups = nil
 	r.ready, r.udpPorts, r.hostSettings, r.firewall, r.unrecorded = nil, nil, nil, nftables.Firewall{}, 0
+	r.floatingUDPPorts = nil
 	host, err := openKernel(r.cfg.HostNamespace)
 	if err != nil {
 		return err

@@ -25,7 +25,11 @@ func (r *Router) deleteUntranslated(host, router *kernel, want plan.Objects) err
 			if err != nil {
 				return err
 			}
-			return host.deleteFlowsWithout(seenReply|sourceNAT, translatedByHost(local, want.UDPPorts))
+			err = host.deleteFlowsWithout(seenReply|sourceNAT, translatedByHost(local, want.UDPPorts))
+			if len(want.FloatingUDPPorts) > 0 {
+				err = errors.Join(err, host.deleteFlows(toOtherAlias(want.FloatingUDPPorts)))
+			}
+			return err
 		}),
 	)
 	if err != nil {
@@ -49,7 +53,8 @@ func translatedByRouter(want plan.Objects) func(flow) bool {
 		}
 	}
 	return func(f flow) bool {
-		return f.server == plan.RouterAddress.Addr() || local[f.client] && (f.server == f.client || !routed[f.server] && !f.server.IsLoopback())
+		toPort := f.server == plan.RouterAddress.Addr() || plan.Aliases.Contains(f.server)
+		return toPort || local[f.client] && (f.server == f.client || !routed[f.server] && !f.server.IsLoopback())
 	}
 }
 

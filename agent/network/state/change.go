@@ -78,7 +78,7 @@ func (s *State) Part(services, tasks map[id.ID]none, publishes bool) *State {
 }
 
 // SharesPorts reports whether one of the given services and another one publish the same port on this node.
-// Managers allow that only while a removed service still has tasks.
+// Managers allow that only for host ports at floating addresses, and while a removed service still has tasks.
 func (s *State) SharesPorts(services map[id.ID]none) bool {
 	given := map[NodePort]none{}
 	for x := range services {
@@ -104,7 +104,7 @@ func (s *State) SharesPorts(services map[id.ID]none) bool {
 		slices.ContainsFunc(s.Groups, func(r Row[Group]) bool { return !s.Services.Has(r.ID) && shares(r.ID) })
 }
 
-// portsOf returns the ports of a service on this node. Some can occur twice.
+// portsOf returns the ports of a service on this node, also those at floating addresses. Some can occur twice.
 func (s *State) portsOf(service id.ID) iter.Seq[NodePort] {
 	return func(yield func(NodePort) bool) {
 		for _, p := range s.Services.Get(service).Ports {
@@ -115,6 +115,11 @@ func (s *State) portsOf(service id.ID) iter.Seq[NodePort] {
 		for _, r := range s.Groups.Get(service).Tasks {
 			for _, p := range r.Value.HostPorts {
 				if r.Value.Node == s.Self && !yield(p.NodePort) {
+					return
+				}
+			}
+			for _, ports := range r.Value.FloatingPorts {
+				if slices.ContainsFunc(ports, func(p Port) bool { return !yield(p.NodePort) }) {
 					return
 				}
 			}

@@ -287,6 +287,9 @@ func (s *State) parseTask(in *dispatchv1.NetworkTask, tasks map[id.ID]*Task) err
 	if t.HostPorts, err = parsePorts(in.GetHostPorts()); err != nil {
 		return err
 	}
+	if t.FloatingPorts, err = parseFloatingPorts(in.GetFloatingPorts()); err != nil {
+		return err
+	}
 	for _, text := range in.GetNameservers() {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
