@@ -43,16 +43,34 @@ func (r requirements) eligible(nodes iter.Seq[*modelv1.Node]) (all []*modelv1.No
 
 // obstacle returns why a node cannot be a candidate, or "" if it is eligible.
 func (r requirements) obstacle(n *modelv1.Node) string {
-	switch d := n.GetDescription(); {
+	return cmp.Or(membershipObstacle(n), agentObstacle(n), r.placeObstacle(n))
+}
+
+func membershipObstacle(n *modelv1.Node) string {
+	switch {
 	case n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING:
 		return "not accepted"
 	case n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_LEAVING:
 		return "left the swarm"
+	}
+	return ""
+}
+
+// agentObstacle returns an obstacle that ends with an upgrade or a repair.
+func agentObstacle(n *modelv1.Node) string {
+	switch d := n.GetDescription(); {
 	case featurelevel.OfNode(d) < featurelevel.Fifth:
 		return "older version"
 	case d.GetNetworkFault() != "":
 		return "network fault"
-	case !floatingspec.SubnetOf(d.GetSubnets(), r.ip).IsValid():
+	}
+	return ""
+}
+
+// placeObstacle returns why the address is not meant for a node, or "".
+func (r requirements) placeObstacle(n *modelv1.Node) string {
+	switch {
+	case !floatingspec.SubnetOf(n.GetDescription().GetSubnets(), r.ip).IsValid():
 		return "no subnet with the address"
 	case floatingspec.IsOwn(n, r.address):
 		return "own address"

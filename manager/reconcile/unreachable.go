@@ -6,16 +6,18 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // needsDataPath reports whether the tasks of a revision exchange packets with other nodes: with containers there, or with the
-// clients of a port that every node publishes.
+// clients of a port that every node publishes or that a floating address forwards.
 func needsDataPath(snap *store.Snapshot, rev revision) bool {
-	publishes := len(snap.Service(rev.service).GetSpec().GetPorts()) > 0
-	return slices.ContainsFunc(snap.Revision(rev.service, rev.number).GetTemplate().GetNetworks(), func(m *modelv1.NetworkMembership) bool {
+	r := snap.Revision(rev.service, rev.number)
+	publishes := len(snap.Service(rev.service).GetSpec().GetPorts()) > 0 || floating.ForwardsTo(snap, rev.service, r)
+	return slices.ContainsFunc(r.GetTemplate().GetNetworks(), func(m *modelv1.NetworkMembership) bool {
 		network, _ := id.FromBytes(m.GetNetwork()) // the store has checked it
 		return publishes || !snap.Network(network).GetSpec().GetIsolated()
 	})

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -41,6 +44,30 @@ func TestAnUnreachableNodeIsTheLastChoiceOnlyForTasksThatNeedOtherNodes(t *testi
 		tc.wantTasks(0, "with a published port there", tc.tasks(3, onNode(0, anyTask)))
 		tc.wantTasks(1, "there that no other node can take", tc.tasks(4, onNode(0, running)))
 		tc.wantTasks(3, "ever created for that service", tc.tasks(4, anyTask))
+	})
+}
+
+func TestAHostPortNeedsOtherNodesIfAFloatingAddressForwardsIt(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.write(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{
+			Id: networkID(2).Bytes(), Spec: &modelv1.NetworkSpec{Name: "net2", Isolated: true}, Subnets: []string{"10.0.2.0/24"}}}})
+		tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+			t.HostPorts, t.Networks = []*modelv1.PublishedPort{{Published: 80, Target: 80}}, inNetworks(2).GetNetworks()
+		})
+		f.settleFor(time.Minute)
+		needs := func() bool { return NeedsDataPath(tc.store.Snapshot(), tc.tasks(1, running)[0]) }
+		if needs() {
+			tc.t.Error("the task needs other nodes without a floating address")
+		}
+		cluster := proto.CloneOf(tc.store.Snapshot().Cluster())
+		cluster.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "192.0.2.10", Unannounced: true}}
+		tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
+		if tc.store.Snapshot().FeatureLevel() < featurelevel.Sixth {
+			tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+		}
+		if !needs() {
+			tc.t.Error("the task does not need other nodes, although they forward its port")
+		}
 	})
 }
 

@@ -20,7 +20,7 @@ func floatingAddressOf(snap *store.Snapshot, ref string) *modelv1.FloatingAddres
 	return floatingspec.Find(snap.Cluster().GetFloatingAddresses(), address)
 }
 
-// explainAddress returns the holder and the candidates of a floating address, or why it has none.
+// explainAddress returns the holder and the candidates of a floating address, or why it has none, and what it does with host ports.
 func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced floating.Replaced) *controlv1.ExplainResponse {
 	e, address := &explainer{snap: snap}, a.GetAddress()
 	holders, ready := replaced.Holders(snap, address), floating.ReadyCandidates(snap, a)
@@ -44,6 +44,7 @@ func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced f
 		e.add(rankFailing, address+": no ready node holds it", "ctl explain "+e.nodeRef(idOf(ready[0].GetId())),
 			takeoverRule, candidates)
 	}
+	e.hostPortsAt(a)
 	return &controlv1.ExplainResponse{Object: "floating address " + address, Findings: e.sorted(), LogTimeAhead: display.LogTimeAhead(snap)}
 }
 

@@ -65,6 +65,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
 	e.unheldAddresses(svc)
+	e.unforwardedPorts(svc)
 }
 
 // awaitedVolume adds that the next run of a scheduled job will wait for its data. During a run, its tasks have that reason.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/dispatch/clustertest"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -46,4 +47,83 @@ func TestANodeWithoutObjectsReceivesEachChangeOfTheFloatingAddresses(t *testing.
 	set("path 10.9.0.9#0", &modelv1.FloatingAddress{Address: "10.9.0.9"})
 	set("path 10.9.0.9#2", &modelv1.FloatingAddress{Address: "10.9.0.9", Candidates: [][]byte{two.Bytes(), one.Bytes()}})
 	set("path")
+}
+
+func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t.Fatalf, 3, 1, 0)
+	describe := func(node int, level uint32) {
+		op := clustertest.SeeNode(node, fmt.Sprint("10.9.0.", node), "")
+		d := op.GetNodeObservation().GetDescription()
+		d.FeatureLevel, d.Subnets, d.Hostname = level, []string{"10.9.0.0/24"}, fmt.Sprint("dev", node)
+		c.Must(op)
+	}
+	putRevision := func(number uint64, constraint string) {
+		op := putAliases(50, number, &modelv1.NetworkMembership{Network: clustertest.ID(70).Bytes()})
+		template := op.GetPutRevision().GetTemplate()
+		template.HostPorts, template.Placement = clustertest.PublishedPorts(80), &modelv1.Placement{Constraints: []string{constraint}}
+		c.Must(op)
+	}
+	label := func(node int, value string) {
+		n := proto.CloneOf(c.Store.Snapshot().Node(clustertest.ID(node)))
+		n.Spec.Labels = map[string]string{"edge": value}
+		c.Must(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+	}
+	setAddresses := func(addresses ...*modelv1.FloatingAddress) {
+		cluster := proto.CloneOf(c.Store.Snapshot().Cluster())
+		cluster.FloatingAddresses = addresses
+		c.Must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
+	}
+	for node := 1; node <= 3; node++ {
+		describe(node, featurelevel.Sixth)
+	}
+	c.Must(clustertest.PutNetwork(70, true))
+	putRevision(1, "node.hostname==dev2")
+	label(2, "yes")
+	c.Must(clustertest.CreateTask(100, 50, 2, 70))
+	setAddresses(&modelv1.FloatingAddress{Address: "10.9.0.8", Constraints: []string{"node.labels.edge==yes"}},
+		&modelv1.FloatingAddress{Address: "10.9.0.9", Constraints: []string{"node.hostname==dev1"}})
+
+	n := &Networks{store: c.Store}
+	other, own := n.Open(clustertest.ID(1), featurelevel.Fifth, nil), n.Open(clustertest.ID(2), featurelevel.Fifth, nil)
+	agents := map[*Session]receivedNetworks{other: {}, own: {}}
+	want := func(when string, s *Session, task int, want string) {
+		t.Helper()
+		agents[s].receive(t.Fatalf, s, false)
+		got := "no task"
+		if m, has := agents[s][keyOfMessage(&dispatchv1.NetworkTask{Task: clustertest.ID(task).Bytes()})].(*dispatchv1.NetworkTask); has {
+			got = fmt.Sprint(m.GetPublishedAddress())
+			for _, p := range m.GetFloatingPorts() {
+				got += fmt.Sprintf(" %s:%d", p.GetAddress(), len(p.GetPorts()))
+			}
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", when, got, want)
+		}
+	}
+	const forwarded = "[10 1 0 100] 10.9.0.8:1 10.9.0.9:0"
+	want("below level 6", other, 100, "no task")
+	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+	want("at level 6", other, 100, forwarded)
+	want("on the task's node", own, 100, forwarded)
+	if agents[own][keyOfMessage(&dispatchv1.NetworkPeer{Number: 3})] == nil {
+		t.Error("the task's node lacks a node through which clients can come")
+	}
+	describe(2, featurelevel.Fifth)
+	want("with an older agent, which would refuse the connections", other, 100, "no task")
+	describe(2, featurelevel.Sixth)
+	want("after its upgrade", other, 100, forwarded)
+	label(2, "no")
+	want("without the label", other, 100, "no task")
+	want("without the label, on the task's node", own, 100, "[] 10.9.0.8:0 10.9.0.9:0")
+	label(2, "yes")
+
+	putRevision(2, "node.hostname==dev3")
+	next := clustertest.CreateTask(101, 50, 3, 70)
+	next.GetCreateTask().Revision = 2
+	c.Must(clustertest.PutService(50, "service0", 2), next)
+	want("during an update to an internal node", other, 100, forwarded)
+	want("for the task on the internal node", other, 101, "no task")
+	setAddresses()
+	want("without addresses", own, 100, "[]")
 }

@@ -4,7 +4,8 @@
 // then Next, which returns what has changed for that node. Package dispatch sends the messages.
 //
 // A node with a task in a network receives the other tasks, services and nodes of this network. Every node receives the
-// services that publish ports, with their tasks. A node with a task of a team also receives that team and the addresses of all nodes.
+// services that publish ports, with their tasks, and the tasks to which a floating address forwards host ports.
+// A node with a task of a team also receives that team and the addresses of all nodes.
 // While any service needs the data path, every node also receives a few neighbors, which it probes.
 //
 // Invariant: the networks that Refresh reads are not older than the tasks of the node in the snapshot that it returns.
@@ -62,6 +63,8 @@ type Networks struct {
 	neighbors  neighborhood
 	// crossingUses counts the uses of objects in scopes that cross nodes. Peers do not count, because they stay after the last task.
 	crossingUses int
+	// floatingPorts has the host ports at the floating addresses, by service.
+	floatingPorts map[id.ID]floatingPorts
 }
 
 // New returns the networks of the state in s.
@@ -71,7 +74,8 @@ func New(s *store.Store) *Networks { return &Networks{store: s, stay: stayTime} 
 // a node without a number.
 type networkNode struct {
 	number   uint32
-	stopping bool // the host shuts down
+	stopping bool   // the host shuts down
+	level    uint32 // of the agent
 	// sick is the status of a node with unresponsive tasks, else nil. A changed status is another pointer.
 	sick *modelv1.NodeStatus
 	// These are the values for placeholders in the host names of tasks.
@@ -85,7 +89,7 @@ func networkNodeOf(n *modelv1.Node) networkNode {
 	d := n.GetDescription()
 	node := networkNode{
 		number: n.GetNumber(), stopping: n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
-		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(),
+		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(), level: d.GetFeatureLevel(),
 	}
 	if len(n.GetStatus().GetUnresponsiveTasks()) > 0 {
 		node.sick = n.GetStatus()
@@ -140,7 +144,7 @@ func (n *Networks) Run(ctx context.Context) error {
 func (n *Networks) update() *store.Snapshot {
 	first := n.watch == nil
 	if first {
-		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode},
+		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster},
 			store.Key{Kind: store.KindService}, store.Key{Kind: store.KindRevision}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindTeam})
 		n.sets, n.objects, n.nodes = make(map[networkScope]*networkSet), make(map[objectKey]*usedObject), make(map[id.ID]networkNode)
 	}
@@ -152,6 +156,9 @@ func (n *Networks) update() *store.Snapshot {
 		for _, c := range changes {
 			n.readChanged(snap, c)
 		}
+	}
+	if first || reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind != store.KindTask }) {
+		n.updateFloatingPorts(snap)
 	}
 	n.updateNeighbors(snap)
 	n.index, n.changedAt = snap.Index(), snap.LogTime().UnixNano()
@@ -242,6 +249,7 @@ func (n *Networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) 
 // sets, and counts it as a user of the objects that it needs now.
 func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	u, content := n.objects[k], contentOf(snap, k)
+	n.addFloatingPorts(snap, k, content)
 	if proto.Equal(content, u.content()) {
 		return
 	}

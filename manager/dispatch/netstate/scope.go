@@ -24,7 +24,7 @@ const (
 	// another node, because containers in the network do not reach each other.
 	inIsolatedNetwork
 	// published selects all nodes with a number. They need the services that publish ports, the
-	// tasks of these services, and the nodes that run them.
+	// tasks of these services, those with host ports at a floating address, and the nodes that run them.
 	published
 	// publishing selects the nodes that run a task of a service that publishes ports. They need
 	// all nodes with a number, because clients can connect to any of them, and the answers return

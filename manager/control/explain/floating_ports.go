@@ -1,0 +1,157 @@
+package explain
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/floating"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxListedPorts limits the ports that a finding names. It counts the others.
+const maxListedPorts = 5
+
+// A hostPortReport explains the host ports of one service at one floating address.
+type hostPortReport struct {
+	*explainer
+	address  *modelv1.FloatingAddress
+	decision *floating.HostPorts
+	service  *modelv1.Service
+	// onlyFaults omits the ports that work or are closed on purpose, and what the explanation of a service has anyway.
+	onlyFaults bool
+}
+
+// hostPortsAt adds what an address does with the host ports of all services.
+func (e *explainer) hostPortsAt(a *modelv1.FloatingAddress) {
+	decision := floating.HostPortsOf(e.snap, a)
+	for svc := range e.snap.Services() {
+		if !svc.GetRemoving() {
+			hostPortReport{explainer: e, address: a, decision: decision, service: svc}.addAll()
+		}
+	}
+}
+
+// unforwardedPorts adds the host ports of a service that a floating address should forward, but does not.
+func (e *explainer) unforwardedPorts(svc *modelv1.Service) {
+	for _, a := range e.snap.Cluster().GetFloatingAddresses() {
+		hostPortReport{explainer: e, address: a, decision: floating.HostPortsOf(e.snap, a), service: svc, onlyFaults: true}.addAll()
+	}
+}
+
+// addAll explains the revisions that have running tasks, or else the target revision.
+func (r hostPortReport) addAll() {
+	x := idOf(r.service.GetId())
+	var running []*store.Task
+	var revisions []uint64
+	for t := range r.snap.TasksByService(x) {
+		if t.Desired == taskstate.Running && t.Observed == taskstate.Running {
+			running, revisions = append(running, t), append(revisions, t.Revision)
+		}
+	}
+	if len(running) == 0 {
+		revisions = []uint64{r.service.GetTarget()}
+	}
+	slices.Sort(revisions)
+	for _, number := range slices.Compact(revisions) {
+		if revision := r.snap.Revision(x, number); len(revision.GetTemplate().GetHostPorts()) > 0 {
+			r.addRevision(revision, running)
+		}
+	}
+}
+
+func (r hostPortReport) addRevision(revision *modelv1.Revision, running []*store.Task) {
+	x, ports := idOf(r.service.GetId()), revision.GetTemplate().GetHostPorts()
+	inspect := "ctl service inspect --pretty " + r.service.GetSpec().GetName()
+	switch r.decision.Reach(x, revision) {
+	case floating.HostNetwork:
+		r.note(rankNoted, ports, "closed", inspect, "the service uses the network of the hosts, and a floating address does not serve processes of a host")
+	case floating.Internal:
+		r.note(rankNoted, ports, "closed", inspect, "the constraints of the service do not allow any node that may hold the address")
+	case floating.OnlyLocal:
+		r.note(rankNoted, ports, "served only by the nodes that run a task", inspect, "the address has announce=false, and the constraints of the service exclude a node")
+	case floating.Forwarded:
+		forwarded := r.decision.Forwarded(x, revision)
+		if rest := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return slices.Contains(forwarded, p) }); len(rest) > 0 {
+			r.report(rankDegraded, rest, "not forwarded to other nodes", inspect, "these services publish the same port: "+r.rivals(rest),
+				"choose another port, or add a constraint that keeps the other services from the nodes that may hold the address")
+		}
+		if len(forwarded) > 0 {
+			r.addForwarded(forwarded, running)
+		}
+	}
+}
+
+// addForwarded adds whether the clients of ports reach a task.
+func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, running []*store.Task) {
+	service := r.service.GetSpec().GetName()
+	if len(running) == 0 {
+		r.note(rankDegraded, ports, "refused, because the service has no running task", "ctl explain "+service)
+		return
+	}
+	const needs = "forwarding needs feature level 6, and the current version on the holder and on the node of the task"
+	accepts := slices.ContainsFunc(running, func(t *store.Task) bool { return floating.Forwards(r.snap, r.snap.Node(t.Node)) })
+	forwards := accepts
+	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
+		if accepts && floating.Forwards(r.snap, holder) {
+			continue
+		}
+		forwards = false
+		if !slices.ContainsFunc(running, func(t *store.Task) bool { return t.Node == idOf(holder.GetId()) }) {
+			r.report(rankFailing, ports, "refused, because the holder "+display.NodeName(holder)+" has no running task", "ctl info", needs)
+			return
+		}
+	}
+	if forwards {
+		r.note(rankNoted, ports, "served, also through nodes without a task", "ctl service ps "+service)
+	} else {
+		r.note(rankNoted, ports, "served only by the nodes that run a task", "ctl info", needs)
+	}
+}
+
+// rivals names the services that also publish one of the ports.
+func (r hostPortReport) rivals(ports []*modelv1.PublishedPort) string {
+	var all []id.ID
+	for _, p := range ports {
+		all = append(all, r.decision.Rivals(idOf(r.service.GetId()), portspec.Of(p))...)
+	}
+	names := make([]string, len(all))
+	for i, x := range all {
+		names[i] = r.snap.Service(x).GetSpec().GetName()
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), ", ")
+}
+
+// note is like report, for a finding that only the explanation of the address has.
+func (r hostPortReport) note(rank rank, ports []*modelv1.PublishedPort, state, command string, evidence ...string) {
+	if !r.onlyFaults {
+		r.report(rank, ports, state, command, evidence...)
+	}
+}
+
+// report adds the state of some ports, unless another revision has had the same result.
+func (r hostPortReport) report(rank rank, ports []*modelv1.PublishedPort, state, command string, evidence ...string) {
+	var texts []string
+	for _, p := range ports[:min(len(ports), maxListedPorts)] {
+		texts = append(texts, portspec.Of(p).String())
+	}
+	list := strings.Join(texts, ", ")
+	if more := len(ports) - len(texts); more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	format := "%s: port %s of service %s is %s"
+	if len(ports) > 1 {
+		format = "%s: ports %s of service %s are %s"
+	}
+	cause := fmt.Sprintf(format, r.address.GetAddress(), list, r.service.GetSpec().GetName(), state)
+	if !slices.ContainsFunc(r.found, func(f finding) bool { return f.GetCause() == cause }) {
+		r.add(rank, cause, command, evidence...)
+	}
+}
