@@ -51,16 +51,21 @@ func (s *swarm) container(service, host string) string {
 func (s *swarm) offersOnlyPublishedPorts(namespace string) {
 	s.Helper()
 	s.await(s.answersIn(namespace))
-	s.now(func(a netip.Addr) error {
-		c, err := s.dial(namespace, a, 2377)
-		if err == nil {
-			return errors.Join(fmt.Errorf("port 2377 is open at %s", a), c.Close())
-		}
-		if errors.Is(err, syscall.ECONNREFUSED) {
+	s.now(s.refuses(namespace, 2377))
+}
+
+// refuses is true if a connection from a network namespace to a port is refused.
+func (s *swarm) refuses(namespace string, port uint16) condition {
+	return func(a netip.Addr) error {
+		c, err := s.dial(namespace, a, port)
+		switch {
+		case err == nil:
+			return errors.Join(fmt.Errorf("port %d is open at %s", port, a), c.Close())
+		case errors.Is(err, syscall.ECONNREFUSED):
 			return nil
 		}
 		return fmt.Errorf("%w, want a refusal", err)
-	})
+	}
 }
 
 func (s *swarm) ownAddresses(host string) [2]netip.Addr {
