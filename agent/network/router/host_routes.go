@@ -14,14 +14,14 @@ import (
 
 const (
 	// maxHostRoutes limits the result of HostRoutes, because every manager stores it. Of more routes, it
-	// contains the largest networks.
+	// contains the largest private networks, because the subnets of containers are usually private too.
 	maxHostRoutes = 64
 	// minHostRouteBits is the shortest prefix of a route that shows which addresses are in use. VPNs replace
 	// the default route by shorter ones, such as 0.0.0.0/1.
 	minHostRouteBits = 8
 )
 
-// HostRoutes returns the IPv4 networks to which this host has a route, the largest ones first. Containers in
+// HostRoutes returns the IPv4 networks to which this host has a route, private and large ones first. Containers in
 // a network with the same addresses cannot reach the machines there. All routing tables count, because VPNs use their own.
 func HostRoutes() ([]string, error) {
 	k, err := netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -46,6 +46,13 @@ func hostRoutes(k *netlink.Handle) ([]string, error) {
 		}
 	}
 	slices.SortFunc(found, func(a, b netip.Prefix) int {
+		switch private := a.Addr().IsPrivate(); {
+		case private == b.Addr().IsPrivate():
+		case private:
+			return -1
+		default:
+			return 1
+		}
 		return cmp.Or(cmp.Compare(a.Bits(), b.Bits()), a.Addr().Compare(b.Addr()))
 	})
 	found = slices.Compact(found)

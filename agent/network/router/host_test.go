@@ -63,9 +63,10 @@ func TestHostRoutesAreTheLargestNetworksThatTheHostReaches(t *testing.T) {
 	}
 	for i := range maxHostRoutes {
 		add(fmt.Sprintf("10.98.0.%d/32", i), unix.RTN_UNICAST)
+		add(fmt.Sprintf("100.%d.0.0/16", 64+i), unix.RTN_UNICAST)
 	}
 	if got, err := hostRoutes(k.Handle); err != nil || len(got) != maxHostRoutes || got[2] != "192.168.7.0/24" {
-		t.Errorf("%d routes, %v, %v; want the %d largest", len(got), got, err, maxHostRoutes)
+		t.Errorf("%d routes, %v, %v; want the %d largest private ones", len(got), got, err, maxHostRoutes)
 	}
 }
 
