@@ -38,12 +38,13 @@ var dataPathRows = []*Row{
 	{
 		Code: PeerUnreachable, Severity: Critical, Name: "peer unreachable",
 		Meaning: "The node cannot exchange packets with another node on the data path, and Skep cannot tell which of the two is at fault.",
+		Effect:  SecondChoiceWithNetworks,
 		applies: func(in Input) bool { return len(in.status().GetDataPathFault().GetLostPeers()) > 0 },
 		describe: func(in Input) Details {
 			fault := in.status().GetDataPathFault()
 			return Details{
 				Text:     lostPeersText(fault),
-				Evidence: []string{since(fault.GetSince()), openDataPath, "no task is moved for this fault"}, Command: "ctl network check", OnHost: true,
+				Evidence: []string{since(fault.GetSince()), openDataPath, "no running task is moved for this fault, but new tasks that need other nodes prefer a node without it"}, Command: "ctl network check", OnHost: true,
 			}
 		},
 		condition: func(n *modelv1.Node) Condition {

@@ -41,7 +41,8 @@ func TestEachRowIsComplete(t *testing.T) {
 		if slices.Contains([]string{f.Name, f.Meaning, f.Text, f.Command}, "") {
 			t.Errorf("%s: got %+v and %+v, want a name, a meaning, a text and a command", row.Code, *row, f.Details)
 		}
-		if row.Effect != nodefault.NoEffect && nodefault.Restricting(v.GetNode(), row.Effect) == row && (row.Refusal.One == "" || row.Refusal.Many == "") {
+		refuses := row.Effect != nodefault.NoEffect && row.Effect != nodefault.SecondChoiceWithNetworks
+		if refuses && nodefault.Restricting(v.GetNode(), row.Effect) == row && (row.Refusal.One == "" || row.Refusal.Many == "") {
 			t.Errorf("%s keeps tasks away, but has no refusal", row.Code)
 		}
 		if listed := len(nodefault.Conditions(v.GetNode())) > 0; listed != row.IsCondition() {

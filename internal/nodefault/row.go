@@ -41,6 +41,9 @@ const (
 	NoTasksWithNetworks
 	// LastChoiceWithNetworks means that the node gets a task that exchanges packets with other nodes only if no other node can take it.
 	LastChoiceWithNetworks
+	// SecondChoiceWithNetworks means that other nodes are preferred for a task that exchanges packets with other nodes. The node
+	// comes before those with LastChoiceWithNetworks, and it does not keep a successor waiting.
+	SecondChoiceWithNetworks
 	// NoNewerTasks means that the node gets no tasks that need a higher feature level. The scheduler compares the levels itself.
 	NoNewerTasks
 )
@@ -48,12 +51,13 @@ const (
 // String returns which new tasks the node gets, for the manual.
 func (e Effect) String() string {
 	return [...]string{
-		NoEffect:               "all",
-		NoNewTasks:             "none",
-		OnlyTasksWithData:      "only if the node has their data",
-		NoTasksWithNetworks:    "only without networks",
-		LastChoiceWithNetworks: "with shared networks or published ports, only if no other node can take them",
-		NoNewerTasks:           "only if the agent supports their settings",
+		NoEffect:                 "all",
+		NoNewTasks:               "none",
+		OnlyTasksWithData:        "only if the node has their data",
+		NoTasksWithNetworks:      "only without networks",
+		LastChoiceWithNetworks:   "with shared networks or published ports, only if no other node can take them",
+		SecondChoiceWithNetworks: "with shared networks or published ports, only if no node without this fault can take them",
+		NoNewerTasks:             "only if the agent supports their settings",
 	}[e]
 }
 

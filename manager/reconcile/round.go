@@ -38,6 +38,8 @@ type round struct {
 	hasOldAgents bool
 	// hasFaultyNodes is true if a node is sick, has a condition or strands its tasks.
 	hasFaultyNodes bool
+	// hasBrokenPairs is true if two nodes cannot exchange packets, and neither is unreachable.
+	hasBrokenPairs bool
 	// suspects are the last choices of all services, each with the result of lastSick.
 	suspects map[id.ID]int64
 	// knownRefuges contains the results of refuges.
@@ -92,6 +94,7 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	for node, f := range w.nodes {
 		r.reapNodes[node] = f.reap
 		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty() || f.strands
+		r.hasBrokenPairs = r.hasBrokenPairs || f.place.InBrokenPair
 		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
 		if at := w.lastSick(f); at != 0 {
 			r.suspects[node] = at

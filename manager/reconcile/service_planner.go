@@ -84,18 +84,21 @@ func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
 func compareSlot(t *store.Task, slot uint64) int { return cmp.Compare(t.Slot, slot) }
 
 // placeWithPredecessor places a task on the node of the task that it replaces, if the old task
-// stays until the new one runs. Both count as one replica there.
-func (sp *servicePlanner) placeWithPredecessor(r placementRequest, g *schedule.Group) (id.ID, bool) {
+// stays until the new one runs. Both count as one replica there. It tries only nodes that suit.
+func (sp *servicePlanner) placeWithPredecessor(r placementRequest, g *schedule.Group, suits func(node id.ID) bool) (id.ID, bool) {
 	if g.MaxPerNode == 0 || r.held {
 		return id.ID{}, false // without a limit per node, Place has already tried this node
 	}
 	for _, t := range sp.inSlot(slotKey{slot: r.slot}) {
-		if t != r.task && !t.Node.IsZero() && !sp.changed[t.ID] && sp.scheduler().PlaceWithPredecessor(g, t.Node) {
+		isPredecessor := t != r.task && !t.Node.IsZero() && !sp.changed[t.ID]
+		if isPredecessor && suits(t.Node) && sp.scheduler().PlaceWithPredecessor(g, t.Node) {
 			return t.Node, true
 		}
 	}
 	return id.ID{}, false
 }
+
+func anyNode(id.ID) bool { return true }
 
 // A placementRequest is a task that needs a node: a new one, or an existing one without a node.
 type placementRequest struct {
@@ -302,17 +305,20 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
 	left, shortage := sp.startable(number, len(requests), o)
-	out, placeAsLastResort := sp.scheduler().Place(g, left), sp.lastResort(g)
-	places := make([]placement, len(requests))
+	staying := sp.stayOutOfBrokenPairs(g, requests[:left])
+	out, placeAsLastResort := sp.scheduler().Place(g, left-len(staying)), sp.lastResort(g)
+	places, chosen := make([]placement, len(requests)), out.Nodes
 	for i, r := range requests {
 		p := &places[i]
 		if left == 0 {
 			p.reason = shortage
 			continue
 		}
-		if i < len(out.Nodes) {
-			p.node = out.Nodes[i]
-		} else if node, ok := sp.placeWithPredecessor(r, g); ok {
+		if node, stays := staying[i]; stays {
+			p.node = node
+		} else if len(chosen) > 0 {
+			p.node, chosen = chosen[0], chosen[1:]
+		} else if node, ok := sp.placeWithPredecessor(r, g, anyNode); ok {
 			p.node = node
 		} else {
 			refusal := out

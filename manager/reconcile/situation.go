@@ -69,7 +69,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },
 		CrowdsData:         sp.crowdsData,
 		PinsAnew:           sp.pinsAnew,
-		Accepts:            sp.accepts,
+		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
 		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
 		Prospect: func(task id.ID, number uint64) orchestrate.Prospect {

@@ -70,3 +70,27 @@ func (r *round) isStranded(t *store.Task) bool {
 	}
 	return NeedsDataPath(r.snap, t) && !WritesData(r.snap, t) && len(LocalVolumes(r.snap, t)) == 0
 }
+
+// acceptsMove reports whether a running task of a revision may move to a node. The pair can break after the move was planned.
+func (sp *servicePlanner) acceptsMove(number uint64, node id.ID) bool {
+	return sp.accepts(number, node) && !sp.group(revision{sp.id, number}).Avoids(&sp.nodes[node].place)
+}
+
+// stayOutOfBrokenPairs places successors beside their predecessors on first choices, while g avoids a node. It returns their nodes
+// by the index of the request. With a limit of replicas per node, Place would refuse such a node and take the avoided one.
+func (sp *servicePlanner) stayOutOfBrokenPairs(g *schedule.Group, requests []placementRequest) map[int]id.ID {
+	if !sp.hasBrokenPairs || !g.NeedsDataPath {
+		return nil
+	}
+	isFirstChoice := func(node id.ID) bool {
+		f := sp.nodes[node]
+		return f != nil && !g.Avoids(&f.place) && g.LastChoices[node] == 0
+	}
+	nodes := make(map[int]id.ID)
+	for i, r := range requests {
+		if node, ok := sp.placeWithPredecessor(r, g, isFirstChoice); ok {
+			nodes[i] = node
+		}
+	}
+	return nodes
+}

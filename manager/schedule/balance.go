@@ -66,7 +66,7 @@ func joinMoves(moves []Move) (joined []Move) {
 // with the rules of Place. Among equally good nodes, it chooses one that already has the task.
 //
 // On the board, a moved task keeps its reservation on the old node too. So each new task has room before
-// an old one has ended. A node on which tasks of the service have failed too often gets none that runs.
+// an old one has ended. A node that is not a first choice keeps its share of the tasks, but does not get further ones.
 func (b *Board) balanceGroup(g *Group) []Move {
 	had, root, total := make(map[*nodeLoad]int), &branch{}, 0
 	for _, l := range b.nodes {
@@ -74,7 +74,7 @@ func (b *Board) balanceGroup(g *Group) []Move {
 			root.count(g, l, 0)
 			continue
 		}
-		l.kept, l.closed = l.byService[g.Service], g.LastChoices[l.ID] != 0
+		l.kept, l.closed = l.byService[g.Service], g.LastChoices[l.ID] != 0 || g.Avoids(&l.Node)
 		l.tasks -= l.kept
 		delete(l.byService, g.Service)
 		had[l] = l.kept
@@ -230,5 +230,5 @@ func (l *nodeLoad) isMuchFuller(o *nodeLoad) bool {
 func (g *Group) mayChange(from, to *nodeLoad) bool {
 	return from.byService[g.Service]-to.byService[g.Service] == 1 &&
 		!slices.ContainsFunc(g.Spread, func(p constraint.Spread) bool { return valueOf(&from.Node, p.Key) != valueOf(&to.Node, p.Key) }) &&
-		to.failedAt(g) == 0 && from.accepts(g, fixedFilters) && to.accepts(g, filters)
+		to.choiceFor(g) == firstChoice && from.accepts(g, fixedFilters) && to.accepts(g, filters)
 }

@@ -50,3 +50,13 @@ func TestOnlyStartingTasksCountAmongNodesThatHaveRejectedATask(t *testing.T) {
 		}
 	}
 }
+
+func TestABrokenPairComesAfterHealthyNodesAndBeforeThoseOnWhichTasksFail(t *testing.T) {
+	t.Parallel()
+	b := NewBoard([]Node{ready(1, func(*Node) {}), ready(2, func(n *Node) { n.InBrokenPair = true }), ready(3, func(*Node) {})})
+	g := must(t, &modelv1.TaskTemplate{Placement: &modelv1.Placement{MaxReplicasPerNode: 2}}, web)
+	g.NeedsDataPath, g.LastChoices = true, map[id.ID]int64{nodeN(1): 5}
+	if got, want := numbers(b.Place(g, 5).Nodes), []int{3, 3, 2, 2, 1}; !slices.Equal(got, want) {
+		t.Errorf("placed on %v, want %v", got, want)
+	}
+}

@@ -34,11 +34,14 @@ func (b *Board) Place(g *Group, n int) Outcome {
 			placed = append(placed, node)
 		}
 	}
-	placed = b.placeAmong(g, placed, false)
+	placed = b.placeAmong(g, placed, firstChoice)
+	if len(placed) < n && g.NeedsDataPath {
+		placed = b.placeAmong(g, placed, secondChoice)
+	}
 	if len(placed) < n && len(g.LastChoices) > 0 {
 		last := *g
 		last.counted = g.Starting
-		placed = b.placeAmong(&last, placed, true)
+		placed = b.placeAmong(&last, placed, lastChoice)
 	}
 	out := Outcome{}
 	if len(placed) < n {
@@ -48,12 +51,32 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	return out
 }
 
-// placeAmong fills placed up to its capacity, either with the last choices of the group or with the other nodes.
-func (b *Board) placeAmong(g *Group, placed []id.ID, lastChoices bool) []id.ID {
+// A choice ranks the nodes for a group. A node gets a task only if no node of an earlier choice accepts the task.
+type choice uint8
+
+const (
+	firstChoice  choice = iota
+	secondChoice        // see Group.Avoids
+	lastChoice          // see Group.LastChoices
+)
+
+// choiceFor returns the rank of l for a new task of the group.
+func (l *nodeLoad) choiceFor(g *Group) choice {
+	switch {
+	case l.failedAt(g) != 0:
+		return lastChoice
+	case g.Avoids(&l.Node):
+		return secondChoice
+	}
+	return firstChoice
+}
+
+// placeAmong fills placed up to its capacity with the nodes of one choice.
+func (b *Board) placeAmong(g *Group, placed []id.ID, among choice) []id.ID {
 	root := &branch{}
 	for _, l := range b.nodes {
 		root.count(g, l, 0)
-		if (l.failedAt(g) != 0) == lastChoices && l.accepts(g, filters) {
+		if l.choiceFor(g) == among && l.accepts(g, filters) {
 			root.addNode(g, l, 0)
 		}
 	}

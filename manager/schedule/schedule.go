@@ -7,7 +7,7 @@
 //
 // Filters first exclude nodes by state, availability, the faults of package nodefault, feature level, networks,
 // constraints, platforms, devices, pinned and cluster volumes, reservations, ports and replicas per node. Nodes on which the tasks
-// fail come last. The scheduler then prefers the branch
+// fail come last. Before them come the nodes of a broken pair, if the tasks need other nodes. The scheduler then prefers the branch
 // of the spread preferences with the fewest tasks, then the node with the fewest tasks of
 // the service, then the fewest tasks in total, then the smallest id. It considers
 // reservations, not the actual use of resources.
@@ -50,6 +50,8 @@ type Node struct {
 	UsernsFault string
 	// Unreachable is true if other nodes do not reach this one on the data path.
 	Unreachable bool
+	// InBrokenPair is true if the node cannot exchange packets with another one, and neither of them is unreachable.
+	InBrokenPair bool
 	// Encrypts is true if the node can encrypt the packets of networks.
 	Encrypts bool
 	// OnlyIPv6 is true if other nodes reach this one only over IPv6.
@@ -104,6 +106,7 @@ func NodeOf(n *modelv1.Node) Node {
 		NetworkFault:    nodefault.Restricting(n, nodefault.NoTasksWithNetworks),
 		UsernsFault:     d.GetUsernsFault(),
 		Unreachable:     nodefault.Restricting(n, nodefault.LastChoiceWithNetworks) != nil,
+		InBrokenPair:    nodefault.Restricting(n, nodefault.SecondChoiceWithNetworks) != nil,
 		Encrypts:        len(d.GetWireguardKey()) > 0,
 		OnlyIPv6:        d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
 		Condition:       conditionOf(n),
@@ -321,7 +324,7 @@ type nodeLoad struct {
 	kept int
 	// gained is by how many tasks of a service the node has more since Balance began, less than 0 if fewer.
 	gained map[id.ID]int
-	// closed is true while balanceGroup leaves the node out because of failures. It keeps the tasks that it has.
+	// closed is true while balanceGroup leaves the node out because of failures or a broken pair. It keeps the tasks that it has.
 	closed bool
 	// refusal is the filter that last refused a task on this node.
 	refusal *filter

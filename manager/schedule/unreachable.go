@@ -10,3 +10,6 @@ var unreachableFilter = &filter{
 	},
 	words: fixed("is unreachable for other nodes", "are unreachable for other nodes"),
 }
+
+// Avoids reports whether the group prefers other nodes to n, because its tasks need other nodes and n is in a broken pair.
+func (g *Group) Avoids(n *Node) bool { return g.NeedsDataPath && n.InBrokenPair }
