@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -49,12 +48,8 @@ var faultRanks = map[nodefault.Severity]rank{nodefault.Critical: rankStopped, no
 
 // nodeFaults adds the faults of a node, with the evidence that only a manager has.
 func (e *explainer) nodeFaults(n *modelv1.Node, manager *controlv1.ManagerStatus) {
-	x, ahead := idOf(n.GetId()), time.Duration(display.LogTimeAhead(e.snap))
-	swarm := nodefault.Swarm{
-		Clock: e.snap.Now().Add(-ahead), LogTimeAhead: ahead,
-		FeatureLevel: e.snap.FeatureLevel(), Lease: clusterspec.Lease(e.snap.Cluster().GetSpec()), NodeName: e.nodeName,
-	}
-	for _, f := range nodefault.Of(nodefault.Input{Node: n, Manager: manager, Ref: e.nodeRef(x), Swarm: swarm}) {
+	x := idOf(n.GetId())
+	for _, f := range nodefault.Of(nodefault.Input{Node: n, Manager: manager, Ref: e.nodeRef(x), Swarm: display.FaultContext(e.snap)}) {
 		r := faultRanks[f.Severity]
 		if f.Contact || f.Code == nodefault.AwaitsApproval { // the node can do nothing else before these end
 			r = rankStopped

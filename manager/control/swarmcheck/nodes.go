@@ -2,11 +2,13 @@ package swarmcheck
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/floating"
@@ -33,14 +35,37 @@ func managers(snap *store.Snapshot) weaknesses {
 		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
 }
 
-func clones(snap *store.Snapshot) (found weaknesses) {
-	for n := range snap.Nodes() {
-		if status := n.GetStatus(); len(status.GetTwinBoot()) > 0 {
-			detail := "the machine at " + rpc.HostOf(status.GetTwinAddress()) + ` uses its identity; shut that machine down, or run "ctl swarm leave --force" on it`
-			found = append(found, weakness(display.NodeName(n), detail, "ctl node inspect --pretty "+display.NodeRef(n))...)
+// nodeFaults returns the critical faults of nodes. Clones have their own check, because they are a risk to security.
+func nodeFaults(snap *store.Snapshot) (found weaknesses) {
+	for n, f := range faultsOfNodes(snap) {
+		if f.Severity == nodefault.Critical && f.Code != nodefault.Cloned {
+			found = append(found, weakness(f.Node, f.Text, "ctl explain "+display.NodeRef(n))...)
 		}
 	}
 	return found
+}
+
+func clones(snap *store.Snapshot) (found weaknesses) {
+	for _, f := range faultsOfNodes(snap) {
+		if f.Code == nodefault.Cloned {
+			found = append(found, weakness(f.Node, f.Text+"; "+strings.Join(f.Notes(), "; "), f.Command)...)
+		}
+	}
+	return found
+}
+
+// faultsOfNodes returns each fault with its node. It judges all nodes as workers, because no fault of a manager as such is critical.
+func faultsOfNodes(snap *store.Snapshot) iter.Seq2[*modelv1.Node, nodefault.Fault] {
+	swarm := display.FaultContext(snap)
+	return func(yield func(*modelv1.Node, nodefault.Fault) bool) {
+		for n := range snap.Nodes() {
+			for _, f := range nodefault.Of(nodefault.Input{Node: n, Swarm: swarm}) {
+				if !yield(n, f) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func floatingAddresses(snap *store.Snapshot, replaced floating.Replaced) (found weaknesses) {

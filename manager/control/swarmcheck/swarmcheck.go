@@ -1,7 +1,8 @@
 // Package swarmcheck finds where a swarm is weaker than it could be, and the commands that mend that. [Run] runs all checks on one
 // snapshot.
 //
-// Package explain answers why something does not work. Here, everything works.
+// Package explain answers why something does not work. Here, only the check node-faults finds something that
+// is broken already, so that a swarm with such a node does not pass.
 //
 // Invariants: the name of a check never changes. A command contains the text of a user or a node only as one quoted word.
 package swarmcheck
@@ -43,6 +44,7 @@ type check struct {
 func checks(replaced floating.Replaced) []check {
 	addresses := func(snap *store.Snapshot) weaknesses { return floatingAddresses(snap, replaced) }
 	return []check{
+		{"node-faults", high, "requests of clients can fail now because of these nodes", nodeFaults},
 		{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
 		{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
 		{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
