@@ -1,7 +1,9 @@
 package nodefault
 
 import (
+	"bytes"
 	"cmp"
+	"slices"
 	"strings"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -56,6 +58,22 @@ var dataPathRows = []*Row{
 
 // IsUnreachable reports whether the fault [Unreachable] applies to n.
 func IsUnreachable(n *modelv1.Node) bool { return n.GetStatus().GetDataPathFault().GetUnreachable() }
+
+// AreSeparated reports whether the faults of two different nodes say that they cannot exchange packets.
+func AreSeparated(a, b *modelv1.Node) bool {
+	isB := func(peer *modelv1.DataPathFault_Peer) bool { return bytes.Equal(peer.GetNode(), b.GetId()) }
+	return IsUnreachable(a) || IsUnreachable(b) || slices.ContainsFunc(a.GetStatus().GetDataPathFault().GetLostPeers(), isB)
+}
+
+// OfDataPath returns the fault [Unreachable] or [PeerUnreachable] of a node. found is false if the node has neither, or is down.
+func OfDataPath(in Input) (fault Fault, found bool) {
+	for _, f := range Of(in) {
+		if slices.Contains(dataPathRows, f.Row) {
+			return f, true
+		}
+	}
+	return Fault{}, false
+}
 
 func unreachableText(fault *modelv1.DataPathFault) string {
 	const text = "other nodes cannot reach it on the data path"

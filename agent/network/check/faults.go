@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/containerip"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -258,9 +259,9 @@ func nodeFaults(s *state.State, want plan.Objects, have Observation, now time.Ti
 			text = "has no WireGuard key of its own: update its daemon, or give it its own state directory"
 		case have.Handshakes == nil: // the link is missing
 		case at.IsZero():
-			text = fmt.Sprintf("has not answered yet: its UDP port %d may be blocked", s.Port)
+			text = fmt.Sprintf("%s yet: its UDP port %d may be blocked", hostfault.NotAnswered, s.Port)
 		case silence > maxSilence:
-			text = fmt.Sprintf("has not answered for %s: its UDP port %d may be blocked", silence, s.Port)
+			text = fmt.Sprintf("%s for %s: its UDP port %d may be blocked", hostfault.NotAnswered, silence, s.Port)
 		}
 		if text != "" {
 			faults = append(faults, fault{text: s.NodeName(n) + " " + text, node: n})
@@ -297,7 +298,7 @@ func nameOf(s *state.State, a netip.Addr) string {
 func silenceFaults(s *state.State, silent map[overlay.Number]overlay.Outage, have []fault, now time.Time) (faults []fault) {
 	for _, n := range slices.Sorted(maps.Keys(silent)) {
 		if !slices.ContainsFunc(have, func(f fault) bool { return f.node == n || f.node == otherNodes }) {
-			text := fmt.Sprintf("%s has not answered for %s: new connections to services avoid it", s.NodeName(n), now.Sub(silent[n].Since).Round(time.Second))
+			text := fmt.Sprintf("%s %s for %s: new connections to services avoid it", s.NodeName(n), hostfault.NotAnswered, now.Sub(silent[n].Since).Round(time.Second))
 			faults = append(faults, fault{text: text, node: n})
 		}
 	}

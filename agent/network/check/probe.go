@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
 )
 
 const (
@@ -127,7 +128,7 @@ func taskProbes(s *state.State, from id.ID, d destination, mtu int) (probes []pr
 // run returns what is wrong with the other side, nil if it answers pings of all sizes.
 func (p probe) run(namespace string) error {
 	if err := ping(namespace, p.address, smallPing); err != nil {
-		return fmt.Errorf("does not answer a ping to %s: %w", p.address, err)
+		return fmt.Errorf("%s to %s: %w", hostfault.NoPing, p.address, err)
 	}
 	if err := ping(namespace, p.address, p.mtu); err != nil {
 		return fmt.Errorf("answers small packets, but none of %d bytes (%w): let all hosts send smaller ones with \"ctl swarm update --data-path-mtu BYTES\"", p.mtu, err)

@@ -1,5 +1,5 @@
-// Package hostfault writes and recognises two faults of a host that "ctl explain" selects from a list of sentences: a process
-// with the port of a team, and a manager's full disk.
+// Package hostfault writes and recognises the faults of a host that "ctl explain" selects from a list of sentences: a process
+// with the port of a team, a manager's full disk, and another node that does not answer.
 //
 // Invariant: as in package phrase, the texts never change, because writer and reader can have different versions.
 package hostfault
@@ -37,3 +37,15 @@ func FullDisk(node string) string { return node + fullDisk }
 
 // IsFullDisk reports whether cause is a result of [FullDisk].
 func IsFullDisk(cause string) bool { return strings.HasSuffix(cause, fullDisk) }
+
+// These words follow the name and the address of a node that does not answer: "dev03 (192.0.2.3) has not answered yet".
+const (
+	NotAnswered = "has not answered"
+	NoPing      = "does not answer a ping"
+)
+
+// IsSilenceOf reports whether a fault of a network check says that the node with the address does not answer.
+func IsSilenceOf(fault, address string) bool {
+	_, rest, _ := strings.Cut(fault, "("+address+") ")
+	return strings.HasPrefix(rest, NotAnswered) || strings.HasPrefix(rest, NoPing)
+}

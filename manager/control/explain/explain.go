@@ -110,7 +110,7 @@ func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv
 		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		var asked sync.WaitGroup
 		asked.Go(func() { e.certificates = s.cfg.Nodes.Certificates(ctx, e.snap, current) })
-		e.faults, e.silent = s.networkFaults(ctx, connected)
+		e.faults, e.silent = s.networkFaults(ctx, e.snap, connected)
 		asked.Wait()
 	}
 }
@@ -162,7 +162,7 @@ func nodesWithNetworks(snap *store.Snapshot, tasks []*store.Task) (nodes []id.ID
 
 // networkFaults returns what nodes find wrong with their container networks, as "network check" shows it, and
 // the errors of nodes that do not answer. The state shows a lost host as ready for some seconds.
-func (s *Server) networkFaults(ctx context.Context, nodes []id.ID) (faults map[id.ID][]string, silent map[id.ID]string) {
+func (s *Server) networkFaults(ctx context.Context, snap *store.Snapshot, nodes []id.ID) (faults map[id.ID][]string, silent map[id.ID]string) {
 	answers, errs := make([]*controlv1.CheckNodeNetworkResponse, len(nodes)), make([]error, len(nodes))
 	var asked sync.WaitGroup
 	for i, node := range nodes {
@@ -173,7 +173,7 @@ func (s *Server) networkFaults(ctx context.Context, nodes []id.ID) (faults map[i
 	asked.Wait()
 	faults, silent = make(map[id.ID][]string), make(map[id.ID]string)
 	for i, node := range nodes {
-		if found := answers[i].GetNetwork().GetFaults(); len(found) > 0 {
+		if found := unexplainedFaults(snap, node, answers[i].GetNetwork()); len(found) > 0 {
 			faults[node] = found
 		}
 		if errdefs.IsFailedPrecondition(errs[i]) { // other errors are those of older versions and of the check itself

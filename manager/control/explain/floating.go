@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
@@ -45,6 +46,9 @@ func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced f
 			takeoverRule, candidates)
 	}
 	e.hostPortsAt(a)
+	for _, holder := range holders {
+		e.lostByHolder(address, holder)
+	}
 	return &controlv1.ExplainResponse{Object: "floating address " + address, Findings: e.sorted(), LogTimeAhead: display.LogTimeAhead(snap)}
 }
 
@@ -70,6 +74,8 @@ func (e *explainer) candidates(a *modelv1.FloatingAddress, replaced floating.Rep
 			name += " (does not answer)"
 		case n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN:
 			name += " (drained)"
+		case nodefault.IsUnreachable(n):
+			name += " (unreachable)"
 		case floatingspec.IsLastResort(n):
 			name += " (hung disk)"
 		}

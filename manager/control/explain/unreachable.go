@@ -1,11 +1,20 @@
 package explain
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/phrase/hostfault"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // unreachable returns the reason of a running task that needs other nodes, if those do not reach its node.
@@ -14,14 +23,110 @@ func (e *explainer) unreachable(t *store.Task) reason {
 	if !nodefault.IsUnreachable(n) || !reconcile.NeedsDataPath(e.snap, t) {
 		return reason{}
 	}
-	text := fmt.Sprintf("it runs, but its node %s is not reachable from other nodes", e.nodeName(t.Node))
+	r := e.dataPathFault(n, t)
+	r.text = fmt.Sprintf("it runs, but its node %s is not reachable from other nodes", e.nodeName(t.Node))
+	return r
+}
+
+// dataPathFault returns a reason without a text, which has the fault of the data path of n as its evidence. The users of
+// teams do not learn that fault, and get a command for the service of t.
+func (e *explainer) dataPathFault(n *modelv1.Node, t *store.Task) reason {
 	if e.snap.IsForTeams() {
-		return reason{rank: rankFailing, text: text, command: "ctl service ps " + shortServiceName(e.snap, t), evidence: []string{"ask an admin to repair the node"}}
+		return reason{rank: rankFailing, command: "ctl service ps " + shortServiceName(e.snap, t), evidence: []string{"ask an admin to repair the node"}}
 	}
-	for _, f := range nodefault.Of(nodefault.Input{Node: n, Ref: e.nodeRef(t.Node)}) {
-		if f.Code == nodefault.Unreachable {
-			return reason{rank: rankFailing, text: text, command: f.Command, evidence: append([]string{f.Sentence()}, f.Notes()...)}
+	f, _ := nodefault.OfDataPath(nodefault.Input{Node: n, Ref: e.nodeRef(idOf(n.GetId()))})
+	return reason{rank: rankFailing, command: f.Command, evidence: append([]string{f.Sentence()}, f.Notes()...)}
+}
+
+// lostNodes adds the nodes that cannot exchange packets with running tasks of one service, and have a reason to. Tasks on
+// an unreachable node have their own finding.
+func (e *explainer) lostNodes(tasks []*store.Task) {
+	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool {
+		return !e.runsOnReadyNode(t) || nodefault.IsUnreachable(e.snap.Node(t.Node))
+	})
+	for n := range e.snap.Nodes() {
+		if _, hasFault := nodefault.OfDataPath(nodefault.Input{Node: n}); !hasFault {
+			continue
+		}
+		cutOff := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !nodefault.AreSeparated(n, e.snap.Node(t.Node)) })
+		if len(cutOff) == 0 {
+			continue
+		}
+		effect := e.trafficFrom(n, cutOff[0])
+		if effect == "" {
+			continue
+		}
+		r := e.dataPathFault(n, cutOff[0])
+		text := fmt.Sprintf("%s: it runs, but cannot exchange packets with node %s", display.TaskNames(e.snap, cutOff), display.NodeName(n))
+		e.add(r.rank, text, r.command, slices.Concat(e.places(cutOff), []string{effect}, r.evidence)...)
+		e.found[len(e.found)-1].concern(e, cutOff)
+	}
+}
+
+func (e *explainer) runsOnReadyNode(t *store.Task) bool {
+	return t.HoldsReplica() && t.Observed == taskstate.Running && lookup.IsReady(e.snap.Node(t.Node))
+}
+
+// trafficFrom says why packets would go from node n to t, which runs on another node. It returns "" if none would.
+func (e *explainer) trafficFrom(n *modelv1.Node, t *store.Task) string {
+	if e.isPublishedEverywhere(t) {
+		return "the service publishes a port on " + display.NodeName(n) + " too"
+	}
+	for other := range e.snap.TasksByNode(idOf(n.GetId())) {
+		if other.HoldsReplica() && e.shareNetwork(t, other) {
+			return fmt.Sprintf("%s runs %s in the same network", display.NodeName(n), display.TaskName(e.snap, other))
 		}
 	}
-	return reason{}
+	return ""
+}
+
+// isPublishedEverywhere reports whether every node forwards a port to t.
+func (e *explainer) isPublishedEverywhere(t *store.Task) bool {
+	return len(e.snap.Service(t.Service).GetSpec().GetPorts()) > 0 && reconcile.NeedsDataPath(e.snap, t)
+}
+
+// shareNetwork reports whether two tasks are in a network that is not isolated.
+func (e *explainer) shareNetwork(a, b *store.Task) bool {
+	networksOfB := e.snap.Revision(b.Service, b.Revision).GetTemplate().GetNetworks()
+	for _, m := range e.snap.Revision(a.Service, a.Revision).GetTemplate().GetNetworks() {
+		isSame := func(o *modelv1.NetworkMembership) bool { return bytes.Equal(o.GetNetwork(), m.GetNetwork()) }
+		if slices.ContainsFunc(networksOfB, isSame) && !e.snap.Network(idOf(m.GetNetwork())).GetSpec().GetIsolated() {
+			return true
+		}
+	}
+	return false
+}
+
+// lostByHolder adds the nodes whose published tasks the holder of a floating address does not reach.
+func (e *explainer) lostByHolder(address string, holder *modelv1.Node) {
+	for n := range e.snap.Nodes() {
+		if bytes.Equal(n.GetId(), holder.GetId()) || !nodefault.AreSeparated(holder, n) {
+			continue
+		}
+		tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(idOf(n.GetId()))), func(t *store.Task) bool {
+			return !e.runsOnReadyNode(t) || !e.isPublishedEverywhere(t)
+		})
+		if len(tasks) == 0 {
+			continue
+		}
+		faulty := holder
+		if nodefault.IsUnreachable(n) {
+			faulty = n
+		}
+		r := e.dataPathFault(faulty, tasks[0])
+		e.add(r.rank, fmt.Sprintf("%s: its holder %s cannot exchange packets with node %s, which runs %s",
+			address, display.NodeName(holder), display.NodeName(n), display.TaskNames(e.snap, tasks)), r.command, r.evidence...)
+	}
+}
+
+// unexplainedFaults returns the faults in the network check of a node, without the silence of peers that a stored fault explains.
+// Otherwise an unreachable node would blame each healthy one.
+func unexplainedFaults(snap *store.Snapshot, node id.ID, check *localv1.CheckNetworkResponse) []string {
+	faults := slices.Clone(check.GetFaults())
+	for _, link := range check.GetLinks() {
+		if nodefault.AreSeparated(snap.Node(node), snap.NodeByNumber(link.GetNode())) {
+			faults = slices.DeleteFunc(faults, func(text string) bool { return hostfault.IsSilenceOf(text, link.GetAddress()) })
+		}
+	}
+	return faults
 }

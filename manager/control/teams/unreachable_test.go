@@ -48,3 +48,18 @@ func TestATeamLearnsThatTheNodeOfItsTaskIsUnreachableButNotWhy(t *testing.T) {
 		}
 	})
 }
+
+func TestATeamLearnsWhichNodeDoesNotReachItsPublishedTaskButNotWhy(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.must(w.team("shop", `allow: "port=8080"`))
+		w.must(w.service(w.as("shop"), "shop_web", onWorkers, "spec {ports {published: 8080 target: 80}}"))
+		w.run()
+		w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, DataPathFault: &modelv1.DataPathFault{Unreachable: true, Cause: "a VPN"}})
+		const want = "cannot exchange packets with node dev01"
+		resp, err := w.as("shop").Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "shop_web"})
+		if got := resp.String(); !strings.Contains(got, want) || strings.Contains(got, "VPN") {
+			w.Errorf("the team got %v, %v; want %q without the cause", resp, err, want)
+		}
+	})
+}
