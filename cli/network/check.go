@@ -1,9 +1,12 @@
 package network
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -12,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -33,6 +37,8 @@ type link struct {
 	Address       string
 	Encryption    string
 	LastHandshake *time.Time
+	// NodeName is empty if no manager has answered.
+	NodeName string `json:",omitempty"`
 }
 
 var linkTable = formatter.Table{
@@ -47,9 +53,9 @@ func check(s *iostreams.Streams) *cli.Command {
 		Name:      "check",
 		Usage:     "show why containers do not reach others",
 		ArgsUsage: "[FROM TO]",
-		Description: "Without arguments, it checks the container network of this host and its links to the other nodes. With arguments, it shows the first reason why the task FROM " +
+		Description: "Without arguments, it checks the container network of this host and its links to the other nodes. On a manager, it also lists the unreachable nodes and broken pairs of the whole swarm. With arguments, it shows the first reason why the task FROM " +
 			"does not reach TO. FROM is a task: SERVICE.SLOT, a service or an id. TO can also be an IP address, or a published port such as :8080, :53/udp or FLOATING-ADDRESS:8080. " +
-			"The node of the task answers. A manager finds it if it is not this host; for this host the command needs no manager. \"ctl node inspect\" shows the links of other nodes. NODE is the number of a node in the networks. ENCRYPTION is off, or shows what encrypts: the kernel or " +
+			"The node of the task answers. A manager finds it if it is not this host; for this host the command needs no manager. \"ctl node inspect\" shows the links of other nodes. NODE is the name of a node, or its number in the networks if no manager answers. ENCRYPTION is off, or shows what encrypts: the kernel or " +
 			"a process. WireGuard repeats the handshake about every two minutes. " +
 			"Lines with \"not checked\" name the parts of the way that the command cannot examine. It never tests whether a program listens at TO. The exit code is 1 if there is a fault.",
 		Flags: []cli.Flag{formatter.FormatFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},
@@ -64,17 +70,20 @@ func check(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if down := downPeers(ctx, api, resp); len(down) > 0 {
-				resp.Faults = slices.Concat(down, resp.GetFaults())
+			var nodes knownNodes
+			if !c.Args().Present() {
+				nodes = readNodes(ctx, api)
 			}
+			hasOwnFaults := len(resp.GetFaults()) > 0
+			resp.Faults = slices.Concat(nodes.dataPathFaults(), nodes.downPeers(resp), resp.GetFaults())
 			if format := c.String("format"); format != "" {
-				err = formatter.One(s.Out, format, newReport(resp))
+				err = formatter.One(s.Out, format, newReport(resp, nodes))
 			} else {
-				err = printCheck(s, resp)
+				err = printCheck(s, resp, nodes)
 			}
 			if n := len(resp.GetFaults()); err == nil && n > 0 {
 				err = fmt.Errorf("network check: %s found", formatter.Count(uint64(n), "fault"))
-				if c.Args().Present() { // most reasons are settings of services, which only an operator changes
+				if c.Args().Present() || !hasOwnFaults { // only an operator changes the settings of services, or repairs other nodes
 					return err
 				}
 				return iostreams.WithHint(err, "the daemon now corrects what it can: repeat the command to see what is left")
@@ -100,38 +109,63 @@ func askNode(ctx context.Context, api *conn.Conn, from, to string) (*localv1.Che
 // nodeListTimeout limits the wait for the list of nodes. The check then has only the findings of this host.
 const nodeListTimeout = 2 * time.Second
 
-// downPeers returns a fault for each link to a node that is down, which only managers know. It does not ask them if every node
-// has answered a ping.
-func downPeers(ctx context.Context, api *conn.Conn, resp *localv1.CheckNetworkResponse) (faults []string) {
-	if len(resp.GetLinks()) == 0 || len(resp.GetFaults())+len(resp.GetUnchecked()) == 0 {
-		return nil
-	}
+// knownNodes are the nodes of the swarm by their number. It is empty if no manager has answered.
+type knownNodes map[uint32]*modelv1.Node
+
+// readNodes asks the managers for the nodes. It ignores errors, because the check also works on a worker, and without a quorum.
+func readNodes(ctx context.Context, api *conn.Conn) knownNodes {
 	ctx, stop := context.WithTimeout(ctx, nodeListTimeout)
 	defer stop()
-	views, _, _ := conn.ListNodes(ctx, api, nil) // the check also works on a worker, and without a quorum
-	nodes := map[uint32]*modelv1.Node{}
+	views, _, _ := conn.ListNodes(ctx, api, nil)
+	nodes := knownNodes{}
 	for _, v := range views {
 		nodes[v.GetNode().GetNumber()] = v.GetNode()
 	}
-	for _, l := range resp.GetLinks() {
-		if n := nodes[l.GetNode()]; n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {
-			name := formatter.NodeName(n)
-			faults = append(faults, fmt.Sprintf(`node %d (%s) is %s, which is down: see "ctl explain %s"`, l.GetNode(), l.GetAddress(), name, shell.NodeRef(name, formatter.ID(n.GetId()))))
+	return nodes
+}
+
+// name returns the name of a node, or "" if it is not known.
+func (nodes knownNodes) name(number uint32) string {
+	if nodes[number] == nil {
+		return ""
+	}
+	return formatter.NodeName(nodes[number])
+}
+
+// dataPathFaults returns the leader's verdicts on all nodes, also on those to which this host has no link.
+func (nodes knownNodes) dataPathFaults() (faults []string) {
+	for _, number := range slices.Sorted(maps.Keys(nodes)) {
+		if f, found := nodefault.OfDataPath(nodefault.Input{Node: nodes[number]}); found {
+			faults = append(faults, f.Sentence())
 		}
 	}
 	return faults
 }
 
-func newReport(resp *localv1.CheckNetworkResponse) report {
+// downPeers returns a fault for each link to a node that is down. It returns none if every node has answered a ping.
+func (nodes knownNodes) downPeers(resp *localv1.CheckNetworkResponse) (faults []string) {
+	if len(resp.GetFaults())+len(resp.GetUnchecked()) == 0 {
+		return nil
+	}
+	for _, l := range resp.GetLinks() {
+		if n := nodes[l.GetNode()]; n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {
+			name := formatter.NodeName(n)
+			faults = append(faults, fmt.Sprintf(`%s (%s) is down: see "ctl explain %s"`, name, l.GetAddress(), shell.NodeRef(name, formatter.ID(n.GetId()))))
+		}
+	}
+	return faults
+}
+
+func newReport(resp *localv1.CheckNetworkResponse, nodes knownNodes) report {
 	r := report{Links: []link{}, Faults: append([]string{}, resp.GetFaults()...), Unchecked: append([]string{}, resp.GetUnchecked()...)}
 	for _, l := range resp.GetLinks() {
-		r.Links = append(r.Links, link{l.GetNode(), l.GetAddress(), formatter.LinkEncryption(l.GetEncryption()), formatter.Time(l.GetLastHandshake())})
+		r.Links = append(r.Links, link{l.GetNode(), l.GetAddress(), formatter.LinkEncryption(l.GetEncryption()), formatter.Time(l.GetLastHandshake()), nodes.name(l.GetNode())})
 	}
 	return r
 }
 
 // printCheck prints the links, and one line for each fault and for each part that was not checked.
-func printCheck(s *iostreams.Streams, resp *localv1.CheckNetworkResponse) error {
+func printCheck(s *iostreams.Streams, resp *localv1.CheckNetworkResponse, nodes knownNodes) error {
 	if len(resp.GetLinks()) > 0 {
 		var rows []formatter.Row
 		for _, l := range resp.GetLinks() {
@@ -139,7 +173,8 @@ func printCheck(s *iostreams.Streams, resp *localv1.CheckNetworkResponse) error 
 			if at := l.GetLastHandshake(); at != 0 {
 				last = formatter.Ago(at, s.Now().UnixNano())
 			}
-			rows = append(rows, formatter.Row{"Node": l.GetNode(), "Address": l.GetAddress(), "Encryption": formatter.LinkEncryption(l.GetEncryption()), "LastHandshake": last})
+			node := cmp.Or(nodes.name(l.GetNode()), strconv.FormatUint(uint64(l.GetNode()), 10))
+			rows = append(rows, formatter.Row{"Node": node, "Address": l.GetAddress(), "Encryption": formatter.LinkEncryption(l.GetEncryption()), "LastHandshake": last})
 		}
 		if err := linkTable.Print(s.Out, formatter.Options{}, rows); err != nil {
 			return err

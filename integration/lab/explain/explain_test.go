@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
@@ -45,14 +46,16 @@ func faults(s *fixture.Stage) {
 
 // brokenNetwork cuts the connection between two workers, which the manager still reaches.
 func brokenNetwork(s *fixture.Stage) {
+	s.Patience = time.Minute // the leader needs about 20 s for its verdict
 	s.Must("m1", "ctl network create shop && ctl service create -q --update-monitor 1s --stop-grace-period 1s --name web --network shop --replicas 2 "+
 		"--replicas-max-per-node 1 --constraint node.role==worker alpine sleep 1d")
 	s.Until("m1", "ctl explain web", "service web: no fault found")
 	if err := s.Lab.Partition(s.Ctx, s.Hosts["w1"], s.Hosts["w2"], lab.Both); err != nil {
 		s.Fatal(err)
 	}
-	s.Until("m1", "ctl explain web", "w1: its container network has a fault: w2 ")
-	s.Must("m1", "ctl explain w2", "w2: its container network has a fault: w1 ", "next: ctl node inspect --pretty w2\n")
+	s.Until("m1", "ctl explain web", "it runs, but cannot exchange packets with node w2")
+	s.Must("m1", "ctl explain w2", "w2: it cannot exchange packets with w1", "next: ctl network check\n")
+	s.MustExit("m1", "ctl network check", 1, "w1: it cannot exchange packets with w2")
 	if err := s.Lab.Heal(s.Ctx); err != nil {
 		s.Fatal(err)
 	}
