@@ -1,5 +1,6 @@
-// Package nodefault is the one list of what can be wrong with a node. "ctl node ls", "ctl explain", the web UI and the
-// metrics call [Of], and the scheduler calls [Restricting].
+// Package nodefault is the one list of what can be wrong with a node. "ctl node ls", "ctl explain", "ctl swarm check", the
+// web UI and the metrics call [Of], and the scheduler calls [Restricting]. A test in package arch keeps other code from
+// reading the fields behind the faults.
 //
 // To add a fault, write a [Row] in the file of its topic, or in a new file whose rows you add to the table below. Give it
 // an example in package nodefaulttest, and run "go test ./internal/nodefault -update" for the manual. The views need no change.
@@ -110,6 +111,12 @@ func Restricting(n *modelv1.Node, effect Effect) *Row {
 		}
 	}
 	return nil
+}
+
+// Has reports whether the row with the code applies to n. Like [Restricting], it is fast, uses the last reports of a node that is
+// down, and suits only rows that read nothing but the node.
+func Has(n *modelv1.Node, code Code) bool {
+	return slices.ContainsFunc(table, func(row *Row) bool { return row.Code == code && row.applies(Input{Node: n}) })
 }
 
 // status returns what the leader has recorded about the node.

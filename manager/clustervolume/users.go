@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -91,7 +92,7 @@ func (v *volume) isWantedElsewhere(node id.ID) bool {
 func takesTasks(n *modelv1.Node) bool {
 	a := n.GetSpec().GetAvailability()
 	active := a != modelv1.Availability_AVAILABILITY_DRAIN && a != modelv1.Availability_AVAILABILITY_PAUSE
-	return active && len(n.GetStatus().GetConditions()) == 0 && n.GetStatus().GetFarewell() != modelv1.Farewell_FAREWELL_HOST_DOWN
+	return active && nodefault.Restricting(n, nodefault.OnlyTasksWithData) == nil && !nodefault.Has(n, nodefault.ShuttingDown)
 }
 
 // awaitsRestart reports whether t, which has ended, gets a next task. It is false for a job, whose run can end instead.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/schedule"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -61,7 +62,7 @@ func agentObstacle(n *modelv1.Node) string {
 	switch d := n.GetDescription(); {
 	case featurelevel.OfNode(d) < featurelevel.Fifth:
 		return "older version"
-	case d.GetNetworkFault() != "":
+	case nodefault.Has(n, nodefault.NetworkUnavailable):
 		return "network fault"
 	}
 	return ""

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -119,10 +120,13 @@ func bestWitness(snap *store.Snapshot, failed map[id.ID]bool) *modelv1.Node {
 
 // mayBeWitness reports whether a node is a worker without faults that supports a witness.
 func mayBeWitness(snap *store.Snapshot, n *modelv1.Node) bool {
-	return n.GetSpec().GetRole() == modelv1.Role_ROLE_WORKER && n.GetRole() == modelv1.Role_ROLE_WORKER && !isWitnessNode(n) && n.GetRoleReason() != phrase.ManagerLeft &&
-		n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && len(n.GetStatus().GetConditions()) == 0 && len(n.GetStatus().GetTwinBoot()) == 0 &&
-		n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED &&
-		featurelevel.OfNode(n.GetDescription()) >= featurelevel.Second && (n.GetDescription().GetFips() || !snap.Cluster().GetFips())
+	isWorker := n.GetSpec().GetRole() == modelv1.Role_ROLE_WORKER && n.GetRole() == modelv1.Role_ROLE_WORKER && !isWitnessNode(n)
+	isHealthy := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY &&
+		nodefault.Restricting(n, nodefault.OnlyTasksWithData) == nil && !nodefault.Has(n, nodefault.Cloned)
+	stays := n.GetRoleReason() != phrase.ManagerLeft &&
+		n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED
+	isCapable := featurelevel.OfNode(n.GetDescription()) >= featurelevel.Second && (n.GetDescription().GetFips() || !snap.Cluster().GetFips())
+	return isWorker && isHealthy && stays && isCapable
 }
 
 // upSince returns the time at which a node joined or its host was last restarted.

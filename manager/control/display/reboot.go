@@ -1,9 +1,9 @@
 package display
 
 import (
-	"slices"
 	"time"
 
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -20,9 +20,7 @@ func LastReboot(snap *store.Snapshot, n *modelv1.Node) int64 {
 		return 0 // lists ask for each node, so this saves reading the clock
 	}
 	s := n.GetStatus()
-	silent := slices.ContainsFunc(s.GetConditions(), func(c *modelv1.NodeCondition) bool {
-		return c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
-	})
+	silent := nodefault.Has(n, nodefault.RuntimeUnavailable)
 	if !silent && snap.Now().UnixNano()-s.GetRebootedAt() > int64(rebootReportTimeout) {
 		return 0
 	}

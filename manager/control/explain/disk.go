@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	units "github.com/docker/go-units"
 
@@ -17,14 +16,10 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func isDiskPressure(c *modelv1.NodeCondition) bool {
-	return c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
-}
-
 // askDisk asks a node with a full disk what fills it.
 func (s *Server) askDisk(ctx context.Context, e *explainer, n *modelv1.Node) {
 	answers := len(e.silent) == 0 && s.cfg.Group.Contact() == nil
-	if answers && (e.noSpace != nil || slices.ContainsFunc(n.GetStatus().GetConditions(), isDiskPressure)) {
+	if answers && (e.noSpace != nil || nodefault.Has(n, nodefault.DiskPressure)) {
 		e.disk = s.cfg.Nodes.Disk(ctx, idOf(n.GetId()))
 	}
 }

@@ -116,7 +116,7 @@ func (e *explainer) reason(t *store.Task) reason {
 		return e.unresponsive(t)
 	case display.EndedByReboot(t, display.LastReboot(e.snap, n)):
 		return reason{rank: rankFailing, text: fmt.Sprintf("its node %s was restarted, and has not reported its tasks yet", node), command: "ctl explain " + e.nodeRef(t.Node)}
-	case e.pulls.Retry(t.Node, t.ID) != "" && len(n.GetStatus().GetConditions()) == 0:
+	case e.pulls.Retry(t.Node, t.ID) != "" && nodefault.Restricting(n, nodefault.OnlyTasksWithData) == nil:
 		return reason{rank: rankFailing, text: e.pulls.Retry(t.Node, t.ID), command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
 	case t.Desired > taskstate.Running:
 		return reason{rank: rankWaiting, text: fmt.Sprintf("its last task has been stopping on %s for %s", node, e.duration(t.DesiredAt)), command: "ctl explain " + e.nodeRef(t.Node)}
@@ -302,10 +302,9 @@ func (e *explainer) starting(t *store.Task) reason {
 func (e *explainer) startingStep(t *store.Task) reason {
 	n, node, since := e.snap.Node(t.Node), e.nodeName(t.Node), e.duration(max(t.ObservedAt, t.CreatedAt))
 	tpl := e.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer()
-	switch {
-	case len(n.GetStatus().GetConditions()) > 0: // such as a runtime that does not answer
-		text, _ := schedule.ConditionText(n.GetStatus().GetConditions()[0].GetType())
-		return reason{rank: rankFailing, text: fmt.Sprintf("%s has not started it for %s, because it %s", node, since, text), command: "ctl explain " + e.nodeRef(t.Node)}
+	switch fault := nodefault.Restricting(n, nodefault.OnlyTasksWithData); {
+	case fault != nil: // such as a runtime that does not answer
+		return reason{rank: rankFailing, text: fmt.Sprintf("%s has not started it for %s, because it %s", node, since, fault.Refusal.One), command: "ctl explain " + e.nodeRef(t.Node)}
 	case t.Observed < taskstate.Preparing:
 		return reason{rank: rankWaiting, text: fmt.Sprintf("%s got it %s ago, but has not begun to prepare it", node, since), command: "ctl explain " + e.nodeRef(t.Node)}
 	case t.Observed == taskstate.Preparing:
