@@ -155,6 +155,12 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 // Incumbent returns the task that has the slot of t or was told to stop last, or nil. It can be newer than a successor.
 func (p *Preview) Incumbent(t *store.Task) *store.Task { return p.round.readSlot(t).Incumbent }
 
+// InCrashLoop reports whether t, which has replaced before, is the latest attempt of a program that ends again and again.
+func (p *Preview) InCrashLoop(t, before *store.Task) bool {
+	s := p.round.readSlot(t)
+	return s.InCrashLoop(t, before, p.round.now.UnixNano())
+}
+
 // Failures returns how many tasks in the slot of t have failed recently, and the last of them.
 func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
 	since := p.round.now.Add(-slot.FailureWindow).UnixNano()

@@ -15,15 +15,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const (
-	// provenAfter is the least time that a task must run before its slot no longer fails. It must also run twice as long as
-	// the tasks that failed before it.
-	provenAfter = 10 * time.Second
-	// longestFailingLife is the longest life of a task that counts as one of a crash loop.
-	longestFailingLife = 15 * time.Minute
-	// failureMemory is how long a single failure is worth a mention.
-	failureMemory = 10 * time.Minute
-)
+// failureMemory is how long a single failure is worth a mention.
+const failureMemory = 10 * time.Minute
 
 // Phase is the state of a slot. The worst one has the lowest value.
 type Phase int
@@ -65,6 +58,8 @@ type Slot struct {
 	// Pull is the progress of the image pull, or nil.
 	Pull  *modelv1.PullProgress
 	Usage Usage
+
+	view slot.View[controlv1.TaskView]
 }
 
 // Name returns "service.slot".
@@ -123,12 +118,12 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 	return slots
 }
 
-// chooseTask sets Task and Successor.
+// chooseTask reads the tasks, and sets Task and Successor.
 func (s *Slot) chooseTask() {
 	oldestFirst := slices.Clone(s.Tasks)
 	slices.Reverse(oldestFirst)
-	v := slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromList)
-	if v.Incumbent != nil && holdsSlot(v.Incumbent) {
+	s.view = slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromList)
+	if v := &s.view; v.Incumbent != nil && holdsSlot(v.Incumbent) {
 		s.Task, s.Successor = v.Incumbent, v.Successor
 	} else {
 		s.Task = cmp.Or(v.Successor, v.Incumbent, s.Tasks[0])
@@ -166,8 +161,8 @@ func (s *Slot) phase(now int64) Phase {
 		return Starting
 	case len(task.GetNode()) == 0 && task.GetReason() != "", formatter.VolumeFault(task) != "":
 		return Waiting
-	case s.failsAgain(now):
-		s.Failure = s.Tasks[1]
+	case s.previous() != nil && s.view.InCrashLoop(s.Task, s.previous(), now):
+		s.Failure = s.previous()
 		return Failing
 	case state != taskstate.Running:
 		return Starting
@@ -209,41 +204,22 @@ func (s *Slot) failed(task *controlv1.TaskView) bool {
 	return false
 }
 
-// failsAgain reports whether the two tasks before the current one have failed with its revision, and the current one has not
-// run much longer than they did.
-func (s *Slot) failsAgain(now int64) bool {
-	if len(s.Tasks) < 3 || s.Task != s.Tasks[0] {
-		return false
+// previous returns the task before the current one, or nil if there is none or the current one is not the newest.
+func (s *Slot) previous() *controlv1.TaskView {
+	if len(s.Tasks) < 2 || s.Task != s.Tasks[0] {
+		return nil
 	}
-	proven := provenAfter
-	for i, earlier := range s.Tasks[1:3] {
-		life := time.Duration(changedAt(earlier) - earlier.GetTask().GetCreatedAt())
-		if !s.causedSuccessor(i+1) || life > longestFailingLife {
-			return false
-		}
-		// The life of the first task that failed includes its wait for a node and for its image. Without an exit code, the
-		// program has not run, or its host has restarted.
-		first := i == 1 && (len(s.Tasks) < 4 || !s.causedSuccessor(3))
-		if status := earlier.GetTask().GetStatus(); !first && status != nil && status.ExitCode != nil {
-			proven = max(proven, 2*life)
-		}
-	}
-	return s.State() != taskstate.Running || time.Duration(now-s.ChangedAt()) < proven
-}
-
-// causedSuccessor reports whether a task of Tasks was replaced because it failed, by one with the same revision.
-func (s *Slot) causedSuccessor(index int) bool {
-	task, successor := s.Tasks[index], s.Tasks[index-1].GetTask()
-	replacedBefore := changedAt(task) > successor.GetCreatedAt() // a host that returns reports its lost tasks as failed
-	return s.failed(task) && !replacedBefore && task.GetTask().GetRevision() == successor.GetRevision()
+	return s.Tasks[1]
 }
 
 // RecentFailure returns the time at which the task before the current one has failed, if that was in the last minutes, or 0.
 func (s *Slot) RecentFailure(now int64) int64 {
-	if len(s.Tasks) < 2 || s.Task != s.Tasks[0] || !s.causedSuccessor(1) || time.Duration(now-changedAt(s.Tasks[1])) > failureMemory {
+	before := s.previous()
+	hasFailed := before != nil && s.failed(before) && s.view.Restarts(s.Task, before)
+	if !hasFailed || time.Duration(now-changedAt(before)) > failureMemory {
 		return 0
 	}
-	return changedAt(s.Tasks[1])
+	return changedAt(before)
 }
 
 // Runs reports whether the container of the slot runs now. It also does between the failures of a crash loop.

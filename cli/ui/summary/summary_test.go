@@ -48,8 +48,10 @@ func rotates(overdue time.Duration, behind uint64, named ...*modelv1.RootStraggl
 // slowCrashes is crashes with tasks that have lived for 25 s.
 func slowCrashes(runs time.Duration) func() *uitest.Swarm {
 	return shop(func(s *uitest.Swarm) {
-		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+35)).Task.CreatedAt = ago(runs + 60)
-		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+5)).Task.CreatedAt = ago(runs + 30)
+		for _, end := range []time.Duration{runs + 35, runs + 5} {
+			t := s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(end+25)).Task
+			t.RanAt, t.Status.At = t.GetCreatedAt(), ago(end)
+		}
 		s.Replace("shop_web", 1, "w01", taskstate.Running, ago(runs))
 	})
 }

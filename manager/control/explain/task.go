@@ -224,17 +224,14 @@ func endsAgain(t *store.Task, next string) reason {
 // before the start, because the start is a part of the loop. It is empty if there is no loop.
 func (e *explainer) loop(t *store.Task) reason {
 	before := e.preview.Predecessor(t)
-	if before == nil || before.Revision != t.Revision || before.Run != t.Run {
+	if before == nil || !e.preview.InCrashLoop(t, before) {
 		return reason{}
 	}
 	next := fmt.Sprintf("the next task has been starting on %s for %s", e.nodeName(t.Node), e.duration(t.CreatedAt))
-	switch count, last := e.preview.Failures(t); {
-	case count > 1 && last == before:
-		return e.failed(before, next, true)
-	case before.Observed == taskstate.Complete && before.Reason == "" && !servicemode.IsJob(e.snap.Service(t.Service).GetSpec()):
+	if before.Observed == taskstate.Complete {
 		return endsAgain(before, next)
 	}
-	return reason{}
+	return e.failed(before, next, true)
 }
 
 // noRestart explains why the restart policy of a service starts no other task.

@@ -1,0 +1,52 @@
+package slot
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/skep-project/skep/internal/taskstate"
+)
+
+// minRecovery is the least time for which a task must run to end a crash loop.
+const minRecovery = int64(10 * time.Second)
+
+// Restarts reports whether t has replaced before because that task ended by itself, and not because of an update or a new run.
+func (v *View[T]) Restarts(t, before *T) bool {
+	own, previous := v.own(t), v.own(before)
+	return previous.EndedByItself() && previous.Revision == own.Revision && previous.Run == own.Run
+}
+
+// InCrashLoop reports whether t, which has not ended, is the latest attempt of a program that ends again and again. before is
+// the task that t has replaced, and now is log time. The loop is over when t has run twice as long as before did, or has been
+// starting for FailureWindow.
+func (v *View[T]) InCrashLoop(t, before *T, now int64) bool {
+	own, previous := v.own(t), v.own(before)
+	if !v.Restarts(t, before) || !previous.endsRepeatedly() {
+		return false
+	}
+	if own.Observed != taskstate.Running {
+		return now-own.CreatedAt < int64(FailureWindow)
+	}
+	return now-cmp.Or(own.RanAt, own.ObservedAt) < max(minRecovery, 2*previous.runTime())
+}
+
+// endsRepeatedly reports whether the end of t follows another recent failure. The program of a service must not complete, so
+// one short run that completes counts too. The memory of t has the failures, so the task history does not limit the result.
+func (t *Task) endsRepeatedly() bool {
+	if t.Observed == taskstate.Complete {
+		return t.Run == 0 && t.runTime() < int64(FailureWindow)
+	}
+	var count uint32
+	for _, f := range t.failures() {
+		count += f.GetCount()
+	}
+	return count > 1
+}
+
+// runTime returns how long the ended task t was running, or 0 if it never was or that is not known.
+func (t *Task) runTime() int64 {
+	if t.RanAt == 0 {
+		return 0
+	}
+	return t.ObservedAt - t.RanAt
+}
