@@ -82,6 +82,8 @@ func (v *View) Apply(m *controlv1.WatchServiceResponse) {
 type Report struct {
 	// Done is the number of running tasks and Total the number of desired ones.
 	Done, Total uint64
+	// surplus is the number of slots beyond Total, whose tasks the managers have not stopped yet.
+	surplus uint64
 	// outdated is the number of slots that are not done, but in which an earlier task still serves.
 	outdated uint64
 	// RollingBack reports that a rollback to the previous revision is in progress.
@@ -143,8 +145,8 @@ func (v *View) Report() Report {
 	state := svc.GetUpdate().GetState()
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
 	r.promotion, r.onlyCanaries = promotionText(svc), v.canaries() > 0
-	surplus := v.slots(&r)
-	r.Converged = r.Done >= r.Total && !surplus
+	v.slots(&r)
+	r.Converged = r.Done >= r.Total && r.surplus == 0
 	if rollout.Of(svc).InProgress {
 		r.Fault = r.registryFailure()
 	} else {
@@ -231,9 +233,8 @@ func (v *View) failedSince() bool {
 	return false
 }
 
-// slots sets the counts and slots of r. surplus reports that more tasks than desired
-// should still run.
-func (v *View) slots(r *Report) (surplus bool) {
+// slots sets the counts and slots of r.
+func (v *View) slots(r *Report) {
 	groups := v.currentTasks()
 	maps.DeleteFunc(groups, v.spared)
 	keys := slices.SortedFunc(maps.Keys(groups), formatter.CompareNatural)
@@ -260,7 +261,7 @@ func (v *View) slots(r *Report) (surplus bool) {
 	revision := cmp.Or(v.service.GetService().GetTarget(), v.service.GetService().GetCurrent())
 	v.addFailures(r, func(key string, x *modelv1.Task) bool { return !done[key] && x.GetRevision() == revision })
 	v.number(r)
-	return uint64(wanted) > r.Total
+	r.surplus = max(uint64(wanted), r.Total) - r.Total
 }
 
 // servingSlots returns the slots with a task that serves.
@@ -374,16 +375,18 @@ var stages = []modelv1.TaskState{taskstate.Pending, taskstate.Assigned, taskstat
 
 // Frame formats the report as lines.
 func (r Report) Frame() []Line {
-	head := "overall progress: "
-	lines := []Line{{Text: fmt.Sprintf("%s%d out of %d tasks", head, r.Done, r.Total)}}
+	head, done := "overall progress: ", min(r.Done, r.Total)
+	lines := []Line{{Text: fmt.Sprintf("%s%d out of %d tasks", head, done, r.Total)}}
 	switch {
 	case r.job != nil:
 		lines = r.job.head(r)
-	case r.Total == 0 && !r.Converged:
+	case r.Total == 0 && r.surplus == 0 && !r.Converged:
 		return []Line{{Text: head + "waiting for new tasks"}}
 	case r.RollingBack:
-		lines[0].Text = fmt.Sprintf("%srolling back update: %d out of %d tasks", head, r.Done, r.Total)
+		lines[0].Text = fmt.Sprintf("%srolling back update: %d out of %d tasks", head, done, r.Total)
 	}
+	lines[0].Text += r.surplusText()
+	r.Slots = r.Slots[:uint64(len(r.Slots))-r.surplus]
 	lines[0].Failing = r.failure != ""
 	if r.Total > maxSlotLines || len(r.Slots) > maxSlotLines {
 		if r.failure != "" {
@@ -399,6 +402,14 @@ func (r Report) Frame() []Line {
 		lines = append(lines, s.line(width))
 	}
 	return lines
+}
+
+// surplusText returns ", 3 more to stop" during a scale down, and otherwise "".
+func (r Report) surplusText() string {
+	if r.surplus == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d more to stop", r.surplus)
 }
 
 func (s Slot) line(width int) Line {
@@ -432,7 +443,7 @@ func (r Report) missing(pulls bool) string {
 	if r.Total == 0 && len(r.Slots) == 0 && !r.Converged {
 		return "no status was received yet"
 	}
-	text := fmt.Sprintf("%d of %d tasks run", r.Done+r.outdated, r.Total)
+	text := fmt.Sprintf("%d of %d tasks run", min(r.Done+r.outdated, r.Total), r.Total) + r.surplusText()
 	if r.outdated > 0 {
 		text += fmt.Sprintf(", %d updated", r.Done)
 	}
