@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase/hostfault"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -72,6 +74,11 @@ func (e *explainer) trafficFrom(n *modelv1.Node, t *store.Task) string {
 	if e.isPublishedEverywhere(t) {
 		return "the service publishes a port on " + display.NodeName(n) + " too"
 	}
+	for _, address := range floatingspec.HeldBy(n) {
+		if e.forwardsHostPort(address, n, t) {
+			return display.NodeName(n) + " holds the floating address " + address + ", which serves a port of the service"
+		}
+	}
 	for other := range e.snap.TasksByNode(idOf(n.GetId())) {
 		if other.HoldsReplica() && e.shareNetwork(t, other) {
 			return fmt.Sprintf("%s runs %s in the same network", display.NodeName(n), display.TaskName(e.snap, other))
@@ -83,6 +90,22 @@ func (e *explainer) trafficFrom(n *modelv1.Node, t *store.Task) string {
 // isPublishedEverywhere reports whether every node forwards a port to t.
 func (e *explainer) isPublishedEverywhere(t *store.Task) bool {
 	return len(e.snap.Service(t.Service).GetSpec().GetPorts()) > 0 && reconcile.NeedsDataPath(e.snap, t)
+}
+
+// forwardsHostPort reports whether the holder of a floating address depends on t, or another task like it, for a host port.
+// A holder with a running task of the service does not.
+func (e *explainer) forwardsHostPort(address string, holder *modelv1.Node, t *store.Task) bool {
+	a, revision := floatingAddressOf(e.snap, address), e.snap.Revision(t.Service, t.Revision)
+	if a == nil || len(revision.GetTemplate().GetHostPorts()) == 0 {
+		return false
+	}
+	for own := range e.snap.TasksByNode(idOf(holder.GetId())) {
+		if own.Service == t.Service && e.runsOnReadyNode(own) {
+			return false
+		}
+	}
+	ports := floating.HostPortsOf(e.snap, a)
+	return ports.Reach(t.Service, revision) == floating.Forwarded && len(ports.Forwarded(t.Service, revision)) > 0
 }
 
 // shareNetwork reports whether two tasks are in a network that is not isolated.
@@ -104,7 +127,8 @@ func (e *explainer) lostByHolder(address string, holder *modelv1.Node) {
 			continue
 		}
 		tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(idOf(n.GetId()))), func(t *store.Task) bool {
-			return !e.runsOnReadyNode(t) || !e.isPublishedEverywhere(t)
+			isServed := e.isPublishedEverywhere(t) || e.forwardsHostPort(address, holder, t)
+			return !isServed || !e.runsOnReadyNode(t)
 		})
 		if len(tasks) == 0 {
 			continue

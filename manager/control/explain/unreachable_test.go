@@ -3,6 +3,7 @@ package explain_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,8 +19,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// newNetworkWorld returns four nodes and the network front. In it, web runs on dev01 with the given ports, and db on dev02.
-func newNetworkWorld(t *testing.T, ports ...*modelv1.PublishedPort) *world {
+// newNetworkWorld returns four nodes and the network front. In it, web runs on dev01 and db on dev02. change edits web.
+func newNetworkWorld(t *testing.T, change func(*controlv1.CreateServiceRequest)) *world {
 	t.Helper()
 	w := newHandoverWorld(t, 4)
 	front := w.Network("front", "10.0.1.0/24")
@@ -27,7 +28,7 @@ func newNetworkWorld(t *testing.T, ports ...*modelv1.PublishedPort) *world {
 		n, req := byte(i+1), web()
 		req.Spec.Name, req.Template.Networks = name, []*modelv1.NetworkMembership{{Network: front.Bytes()}}
 		if name == "web" {
-			req.Spec.Ports = ports
+			change(req)
 		}
 		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(10 + n).Bytes(), Service: w.PutService(req).Bytes(), Revision: 1, Slot: 1, Node: num(n).Bytes(), Desired: taskstate.Running,
@@ -51,6 +52,10 @@ func (w *world) breakPair(a, b byte) {
 
 var port80 = &modelv1.PublishedPort{Published: 80, Target: 80}
 
+func publishing(ports ...*modelv1.PublishedPort) func(*controlv1.CreateServiceRequest) {
+	return func(req *controlv1.CreateServiceRequest) { req.Spec.Ports = ports }
+}
+
 func TestExplainNamesOnlyTheLostNodesThatConcernAService(t *testing.T) {
 	t.Parallel()
 	const lost = "web.1: it runs, but cannot exchange packets with node "
@@ -69,7 +74,7 @@ func TestExplainNamesOnlyTheLostNodesThatConcernAService(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newNetworkWorld(t, tt.ports...)
+			w := newNetworkWorld(t, publishing(tt.ports...))
 			tt.fault(w)
 			for _, ref := range []string{"web", "web.1"} {
 				if w.wantAnswer(ref, tt.want...); tt.want == nil && w.FormatAnswer(ref) != "" {
@@ -82,7 +87,7 @@ func TestExplainNamesOnlyTheLostNodesThatConcernAService(t *testing.T) {
 
 func TestExplainDoesNotBlameThePeersOfAnUnreachableNode(t *testing.T) {
 	t.Parallel()
-	w := newNetworkWorld(t)
+	w := newNetworkWorld(t, publishing())
 	const silent, noPing, routes = "dev02 (192.0.2.2) has not answered yet", "dev03 (192.0.2.3) does not answer a ping to 10.0.1.9", "the router's routes to dev02 (192.0.2.2) are incomplete"
 	w.SetCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 		if check, ok := resp.(*localv1.CheckNetworkResponse); ok {
@@ -106,15 +111,22 @@ func TestExplainDoesNotBlameThePeersOfAnUnreachableNode(t *testing.T) {
 func TestExplainNamesThePublishedTasksThatTheHolderOfAnAddressDoesNotReach(t *testing.T) {
 	t.Parallel()
 	const address = "192.0.2.100"
-	for peer, want := range map[byte]string{
-		1: address + ": its holder dev03 cannot exchange packets with node dev01, which runs web.1",
-		2: address + ": node dev03 holds it", // db publishes no port
-		4: address + ": node dev03 holds it",
+	const lost, held = address + ": its holder dev03 cannot exchange packets with node dev01, which runs web.1", address + ": node dev03 holds it"
+	onHost := func(req *controlv1.CreateServiceRequest) { req.Template.HostPorts = []*modelv1.PublishedPort{port80} }
+	for name, tt := range map[string]struct {
+		change func(*controlv1.CreateServiceRequest)
+		peer   byte
+		want   string
+	}{
+		"a port on every node": {publishing(port80), 1, lost},
+		"a host port":          {onHost, 1, lost},
+		"a task without ports": {publishing(port80), 2, held},
+		"a node without tasks": {publishing(port80), 4, held},
 	} {
-		w := newNetworkWorld(t, port80)
-		w.breakPair(3, peer)
+		w := newNetworkWorld(t, tt.change)
+		w.breakPair(3, tt.peer)
 		holder := proto.CloneOf(w.Snapshot().Node(num(3)))
-		holder.Description.FloatingAddresses = []string{address}
+		holder.Description.FloatingAddresses, holder.Description.Subnets = []string{address}, []string{"192.0.2.0/24"}
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: holder.GetId(), Status: holder.GetStatus(), Description: holder.GetDescription(),
 		}}})
@@ -126,8 +138,12 @@ func TestExplainNamesThePublishedTasksThatTheHolderOfAnAddressDoesNotReach(t *te
 			t.Fatal(err)
 		}
 		resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: address})
-		if got := resp.GetFindings(); err != nil || len(got) == 0 || got[0].GetCause() != want {
-			t.Errorf("dev03 has lost dev0%d: got %v, %v; want first %q", peer, got, err, want)
+		got := slices.DeleteFunc(resp.GetFindings(), func(f *controlv1.Finding) bool { return !strings.Contains(f.GetCause(), "its holder") && f.GetCause() != held })
+		if err != nil || len(got) == 0 || got[0].GetCause() != tt.want {
+			t.Errorf("%s: got %v, %v; want first %q", name, got, err, tt.want)
+		}
+		if tt.want == lost {
+			w.wantAnswer("web", "cannot exchange packets with node dev03")
 		}
 	}
 }
