@@ -67,6 +67,12 @@ groups:
         for: 5m
         annotations:
           summary: "Tasks are pending: {{ $value }}. The command ctl explain shows the reason."
+      - alert: SkepServiceDown
+        # A manager without a leader reports old states of tasks.
+        expr: max by (service) (skep_cluster_service_down and on (job, instance) skep_raft_has_leader == 1)
+        for: 1m
+        annotations:
+          summary: "The service {{ $labels.service }} has no running task. The command ctl explain shows the reason."
       - alert: SkepServiceLacksTasks
         # Not "for": each task that runs for a moment in a crash loop would restart its time.
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10

@@ -71,6 +71,20 @@ tests:
           - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
           - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
 
+  - name: a service without a running task raises an alert within two minutes, but not during a restart or on a manager that is cut off
+    interval: 30s
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x9}
+      - {series: 'skep_raft_has_leader{job="skep",instance="b"}', values: 0x9}
+      - {series: 'skep_cluster_service_down{job="skep",instance="a",service="web"}', values: _ 1x8}
+      - {series: 'skep_cluster_service_down{job="skep",instance="a",service="restarted"}', values: _ _ 1 1 stale}
+      - {series: 'skep_cluster_service_down{job="skep",instance="b",service="old"}', values: 1x9}
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 1m30s
+        exp_samples:
+          - {labels: '{alertname="SkepServiceDown",service="web"}', value: 1}
+
   - name: the published port of a service answers only on loopback
     interval: 1m
     input_series:

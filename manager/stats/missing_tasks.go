@@ -10,31 +10,36 @@ import (
 )
 
 // missingTasks returns how many tasks each service lacks, by its name. It leaves out jobs, whose tasks are meant to end, and
-// services that lack none. lost has the ids of the lost nodes, whose tasks do not count as running.
-func missingTasks(snap *store.Snapshot, lost map[string]bool) map[string]int {
-	missing := map[string]int{}
+// services that lack none. down has a 1 for each of these services that has no running task at all. lost has the ids of the lost
+// nodes, whose tasks do not count as running.
+func missingTasks(snap *store.Snapshot, lost map[string]bool) (missing, down map[string]int) {
+	missing, down = map[string]int{}, map[string]int{}
 	for svc := range snap.Services() {
-		if n := missingTasksOf(snap, svc, lost); n > 0 && !svc.GetRemoving() {
-			missing[svc.GetSpec().GetName()] = n
+		n, running := missingTasksOf(snap, svc, lost)
+		if n <= 0 || svc.GetRemoving() {
+			continue
+		}
+		missing[svc.GetSpec().GetName()] = n
+		if running == 0 {
+			down[svc.GetSpec().GetName()] = 1
 		}
 	}
-	return missing
+	return missing, down
 }
 
-func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]bool) int {
+func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]bool) (missing, running int) {
 	tasks := snap.TasksByService(id.ID(svc.GetId()))
 	runs := func(t *store.Task) bool {
 		return t.HoldsReplica() && t.Observed == taskstate.Running && !lost[string(t.Node[:])] &&
 			!sickness.OfTask(snap.Node(t.Node).GetStatus(), t.ID).GetProgramEnded()
 	}
 	if svc.GetSpec().GetGlobal() == nil {
-		missing := int(svc.GetSpec().GetReplicated().GetReplicas())
 		for t := range tasks {
 			if runs(t) {
-				missing--
+				running++
 			}
 		}
-		return missing
+		return int(svc.GetSpec().GetReplicated().GetReplicas()) - running, running
 	}
 	// A task that has ended keeps its desired state until it is replaced, so it names a node that needs one.
 	served := map[id.ID]bool{}
@@ -44,13 +49,12 @@ func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]
 			served[t.Node] = served[t.Node] || runs(t)
 		}
 	}
-	missing := nodesWithoutTask(snap, svc, served)
 	for _, isServed := range served {
-		if !isServed {
-			missing++
+		if isServed {
+			running++
 		}
 	}
-	return missing
+	return nodesWithoutTask(snap, svc, served) + len(served) - running, running
 }
 
 // nodesWithoutTask counts the nodes in service that satisfy the constraints of a global service and are no key of served.

@@ -67,10 +67,16 @@ func TestServicesThatLackTasksAreCountedByName(t *testing.T) {
 	add("global-healthy", global(), task{a, run, run}, task{b, run, run}, task{paused, stop, stop})
 	add("global-without-room", global(), task{a, run, run})
 	add("global-crashing", global(), task{a, run, run}, task{b, run, taskstate.Failed})
+	add("starting", replicas(1), task{a, stop, stop}, task{a, run, taskstate.Starting})
+	add("global-down", global(), task{a, run, taskstate.Failed})
 	add("job", &modelv1.ServiceSpec{Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}}, task{a, run, taskstate.Complete})
 
-	got := stats.CountObjects(s.Snapshot(), time.Time{}).MissingTasks
-	if want := map[string]int{"rejected": 2, "on-a-lost-node": 1, "global-crashing": 1, "global-without-room": 1}; !maps.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	got := stats.CountObjects(s.Snapshot(), time.Time{})
+	missing := map[string]int{"rejected": 2, "on-a-lost-node": 1, "global-crashing": 1, "global-without-room": 1, "starting": 1, "global-down": 2}
+	if !maps.Equal(got.MissingTasks, missing) {
+		t.Errorf("the missing tasks are %v, want %v", got.MissingTasks, missing)
+	}
+	if want := map[string]int{"rejected": 1, "starting": 1, "global-down": 1}; !maps.Equal(got.DownServices, want) {
+		t.Errorf("the services without a running task are %v, want %v", got.DownServices, want)
 	}
 }

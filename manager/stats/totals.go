@@ -73,6 +73,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
+	// DownServices has a 1 for each service that needs tasks and has no running one, by its name.
+	DownServices map[string]int
 	// LoopbackTasks has the number of tasks whose published port answers only on loopback, by the name of their service.
 	LoopbackTasks map[string]int
 	// CanaryAges has the seconds since the start of each update that needs a promotion, by the name of its service.
@@ -107,7 +109,8 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 		c.Availability[a] = 0
 	}
 	lost := c.nodes(snap, now)
-	c.MissingTasks, c.UntrustedServices = missingTasks(snap, lost), untrustedServices(snap)
+	c.MissingTasks, c.DownServices = missingTasks(snap, lost)
+	c.UntrustedServices = untrustedServices(snap)
 	c.LoopbackTasks = loopbackTasks(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
 	c.CanaryAges = canaryAges(snap, now)
