@@ -29,7 +29,7 @@ const (
 	RunFailed
 	// TaskWaits means that a slot is Waiting, that a successor has no node, or that a node gets no task of a global service.
 	TaskWaits
-	// OnlyLoopback means that a running task answers on a published port only on loopback, so its clients fail.
+	// OnlyLoopback means that a task answers only on loopback: on a published port, or on a port that was reachable before its update.
 	OnlyLoopback
 )
 
@@ -177,11 +177,15 @@ func trouble(s *Service) Trouble {
 	return NoTrouble
 }
 
-// answersOnlyOnLoopback reports whether the task of a slot runs, but its clients cannot reach the published port that it probes.
+// answersOnlyOnLoopback reports whether the task of a slot runs, but its clients cannot reach the published port that it probes,
+// or whether that answer keeps the task of an update from becoming healthy.
 func (s *Service) answersOnlyOnLoopback(slot *Slot) bool {
 	task := slot.Task.GetTask()
-	if !slot.Runs() || task.GetStatus().GetProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
+	if task.GetStatus().GetProbeAnswer() != modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
 		return false
+	}
+	if !slot.Runs() {
+		return holdsSlot(slot.Task) && slot.Phase == Starting
 	}
 	switch task.GetRevision() {
 	case s.GetService().GetTarget():
