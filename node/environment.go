@@ -6,14 +6,16 @@ import (
 	"net/netip"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
+	"github.com/skep-project/skep/node/metrics"
 )
 
 // Environment replaces the network, the unix socket and the container runtime of a node.
 // Tests use it to run whole nodes in one process. Fields are required unless they may be nil.
 type Environment struct {
-	// Listen opens the port for other nodes.
+	// Listen opens the port for other nodes, and the port for metrics.
 	Listen func(address string) (net.Listener, error)
 	// ListenUnix opens the unix sockets for users and for tasks. Its connections must have a method
 	// PeerUID() (uint32, error) that returns the user of the peer.
@@ -28,6 +30,8 @@ type Environment struct {
 	Observer store.Observer
 	// BeforeJournalWrite can delay or fail each commit of the agent's journal. May be nil.
 	BeforeJournalWrite func() error
+	// Router replaces the router of the container network. May be nil: the node then does not probe other nodes.
+	Router network.SimulatedRouter
 }
 
 func (e *Environment) listen(address string) (net.Listener, error) {
@@ -35,6 +39,13 @@ func (e *Environment) listen(address string) (net.Listener, error) {
 		return net.Listen("tcp", address)
 	}
 	return e.Listen(address)
+}
+
+func (e *Environment) listenForMetrics(a metrics.Address) (net.Listener, error) {
+	if e == nil {
+		return a.Listen()
+	}
+	return e.Listen(a.String())
 }
 
 // environmentAddresses implements addresses with Outside.Interfaces.

@@ -169,7 +169,7 @@ func (mem *member) run(ctx context.Context) error {
 	g.Go(func() error { return mem.runtime.Run(agentCtx) })
 	g.Go(func() error { return mem.mover.Run(agentCtx) })
 	g.Go(func() error { return mem.identities.Run(agentCtx) })
-	if mem.node.cfg.Environment == nil {
+	if env := mem.node.cfg.Environment; env == nil {
 		_ = mem.network.Floating().Report() // or the first description could cost a holder its rank; Run logs the error
 		g.Go(func() error { return mem.network.Run(agentCtx) })
 		g.Go(func() error {
@@ -178,6 +178,8 @@ func (mem *member) run(ctx context.Context) error {
 		})
 		g.Go(func() error { mem.awaitEncryption(ctx, router.EncryptionFault); return nil })
 		g.Go(func() error { return mem.output.Run(agentCtx) })
+	} else if env.Router != nil {
+		g.Go(func() error { mem.network.Simulate(agentCtx, env.Router); return nil })
 	}
 	g.Go(func() error { return mem.agent.Run(agentCtx) })
 	err := g.Wait()

@@ -260,7 +260,7 @@ func (n *Node) listenAll() (socket, told net.Listener, err error) {
 	if socket, err = n.listenUnix(); err != nil || n.cfg.Metrics.IsZero() {
 		return socket, nil, err
 	}
-	if told, err = n.cfg.Metrics.Listen(); err != nil {
+	if told, err = n.cfg.Environment.listenForMetrics(n.cfg.Metrics); err != nil {
 		return nil, nil, errors.Join(err, socket.Close())
 	}
 	return socket, told, nil

@@ -45,12 +45,25 @@ func (c *Contacts) Exchange(now time.Time, path string, self overlay.Number, rel
 	if !os.SameFile(router, c.router) { // the socket would keep the links of the former router
 		return errors.New("the router is new")
 	}
-	answers, err := c.socket.answers()
+	return c.ExchangeOver(c.socket, now, relevant, surveyed)
+}
+
+// A Link carries requests to other nodes, and their answers. Its methods do not wait.
+type Link interface {
+	// Ask sends a request to a node. A lost request is not an error.
+	Ask(n overlay.Number) error
+	// Answers returns the nodes that have answered since the last call.
+	Answers() (map[overlay.Number]none, error)
+}
+
+// ExchangeOver is Exchange over a given link.
+func (c *Contacts) ExchangeOver(link Link, now time.Time, relevant, surveyed map[overlay.Number]none) error {
+	answers, err := link.Answers()
 	if err != nil {
 		return fmt.Errorf("read from link %s: %w", overlay.VXLANLink, err)
 	}
 	for _, n := range append(c.update(now, relevant, answers), c.updateSurvey(now, surveyed, answers)...) {
-		if err := c.socket.ask(n); err != nil {
+		if err := link.Ask(n); err != nil {
 			return fmt.Errorf("send to link %s: %w", overlay.VXLANLink, err)
 		}
 	}
