@@ -23,7 +23,7 @@ func withCriticalFault(l Lines, s *state.Swarm) Lines {
 	if l.Level != Fine {
 		rest = sentences(l.First, l.Second)
 	}
-	return Lines{Level: Attention, Faulty: n, First: period(f.Sentence()), Second: sentences(NextStep(*f), moreFaultyNodes(s), rest)}
+	return Lines{Level: Attention, Faulty: n, First: period(f.Sentence()), Second: sentences(NextStep(*f), otherCriticalFaults(s, f), moreFaultyNodes(s), rest)}
 }
 
 // withUnreachableTasks tells the user of teams, who sees no faults of nodes, that other nodes do not reach one with the team's tasks.
@@ -67,7 +67,21 @@ func nodeFaults(s *state.Swarm) string {
 	if f == nil {
 		return ""
 	}
-	return sentences(period(f.Sentence()), NextStep(*f), moreFaultyNodes(s))
+	return sentences(period(f.Sentence()), NextStep(*f), otherCriticalFaults(s, f), moreFaultyNodes(s))
+}
+
+// otherCriticalFaults names each further kind of critical fault once, because any of them can be the reason why requests fail.
+func otherCriticalFaults(s *state.Swarm, first *nodefault.Fault) string {
+	var texts []string
+	named := map[nodefault.Code]bool{first.Code: true}
+	for _, n := range s.Nodes {
+		for _, f := range n.FaultsWhilePresent() {
+			if f.Severity == nodefault.Critical && !named[f.Code] {
+				named[f.Code], texts = true, append(texts, period(f.Sentence()))
+			}
+		}
+	}
+	return sentences(texts...)
 }
 
 // moreFaultyNodes counts the nodes with faults beyond the first one, or returns "".

@@ -25,3 +25,21 @@ func TestTheUserOfATeamLearnsThatTheNodeOfATaskIsUnreachable(t *testing.T) {
 		}
 	})
 }
+
+func TestEachKindOfCriticalFaultIsNamedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := state.Read(t.Context(), shop(func(s *uitest.Swarm) {
+			s.Node("w01").Node.Status.TwinBoot = []byte("another boot")
+			for _, name := range []string{"w02", "w03"} {
+				s.Node(name).Node.Status.DataPathFault = &modelv1.DataPathFault{Unreachable: true}
+			}
+		})().List)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l := summary.Swarm(s)
+		if text := l.First + l.Second; strings.Count(text, "as a clone") != 1 || strings.Count(text, "cannot reach it on the data path") != 1 {
+			t.Errorf("got %+v, want the clone and one unreachable node", l)
+		}
+	})
+}
