@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/store"
 	"github.com/skep-project/skep/node"
+	"github.com/skep-project/skep/node/metrics"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -36,6 +37,8 @@ type cluster struct {
 	repairs []func()
 	// observer receives the changes of the state from each manager that starts later. May be nil.
 	observer store.Observer
+	// dataPath gives a router and a port for metrics to each daemon that starts later. May be nil.
+	dataPath *dataPath
 }
 
 // A host is a machine with a disk, containers, an address and the daemon.
@@ -133,6 +136,9 @@ func (h *host) start() {
 		Hostname: h.name, BootIDFile: filepath.Join(h.disk, "boot_id"), FIPS: h.fips, BackupCommand: h.backupCommand,
 		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime, Observer: h.c.observer},
 		HostDown:    h.down, Log: h.c.log.loggerOf(h.name),
+	}
+	if h.c.dataPath != nil {
+		cfg.Environment.Router, cfg.Metrics = h.c.dataPath.connect(h), must(metrics.ParseAddress(h.metricsPort()))
 	}
 	containers := h.containers
 	cfg.Environment.BeforeJournalWrite = func() error { return containers.AwaitJournal(ctx) } // a hung write is lost with the daemon

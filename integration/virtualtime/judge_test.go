@@ -125,6 +125,17 @@ func (j *judge) review() {
 	}
 }
 
+// traceOnly adds the commits since the last call to the trace, and does not check them.
+func (j *judge) traceOnly() {
+	for _, c := range j.takeCommits() {
+		if c.note != "" {
+			j.tracef(c, "", "STEP %s", c.note)
+		} else {
+			j.traceCommit(c)
+		}
+	}
+}
+
 // recently reports whether ok holds for a state on which the commit under review can be based.
 func (j *judge) recently(ok func(*store.Snapshot) bool) bool {
 	return slices.ContainsFunc(j.recent, ok)
@@ -186,6 +197,9 @@ func (j *judge) describeNode(n *modelv1.Node) string {
 	}
 	if count := len(n.GetStatus().GetUnresponsiveTasks()); count > 0 {
 		text += fmt.Sprintf(", %d unresponsive tasks", count)
+	}
+	if f := n.GetStatus().GetDataPathFault(); f != nil {
+		text += fmt.Sprintf(", unreachable: %v, stuck: %v, %d lost peers", f.GetUnreachable(), f.GetStuck(), len(f.GetLostPeers()))
 	}
 	switch by := n.GetLeaveBy(); by {
 	case 0:

@@ -29,6 +29,12 @@ var (
 	historyCount = flag.Uint64("history-count", inTier(1, 50), "number of seeds")
 )
 
+// outageFrom and outageCount select the random histories of outages. Two seeds have each kind of fault.
+var (
+	outageFrom  = flag.Uint64("outage-from", 1, "first seed of the random outages")
+	outageCount = flag.Uint64("outage-count", inTier(2, 12), "number of seeds")
+)
+
 func chaosSeeds() []uint64 {
 	var out []uint64
 	for i := range *chaosCount {
