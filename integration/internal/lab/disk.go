@@ -188,7 +188,7 @@ func (h *Host) RepairDisk() error {
 		err = errors.New("the host is on")
 	}
 	if err == nil {
-		err = h.remountDisk()
+		err = h.remountDisk(filepath.Join(h.Dir(), diskImage))
 	}
 	if err != nil {
 		return fmt.Errorf("lab: repair the disk of %s: %w", h.Name(), err)
@@ -196,14 +196,14 @@ func (h *Host) RepairDisk() error {
 	return nil
 }
 
-// remountDisk mounts a copy of the disk. A file system that was shut down or made read-only recovers only after its last
-// unmount, and any process of the machine with a newer mount namespace has a mount of it.
-func (h *Host) remountDisk() error {
+// remountDisk replaces the disk with a copy of the image source. A file system that was shut down or made read-only recovers only
+// after its last unmount, and any process of the machine with a newer mount namespace has a mount of it.
+func (h *Host) remountDisk(source string) error {
 	if err := unix.Unmount(h.stateDir(), 0); err != nil {
 		return err
 	}
 	image := filepath.Join(h.Dir(), diskImage)
-	if err := command("cp", "--sparse=always", image, image+".new"); err != nil {
+	if err := command("cp", "--sparse=always", source, image+".new"); err != nil {
 		return err
 	}
 	if err := os.Rename(image+".new", image); err != nil {
