@@ -28,13 +28,13 @@ FOR ?= 1h
 stability: as-root lab-packages build runtime bin/stability ## run three managers on a busy disk for FOR; fails if there is an election (as root)
 	@bin/stability -bin $(CURDIR)/bin/ctl -for $(FOR)
 
-# SEED selects the faults of a soak. 0 means a random seed, which is printed.
+# SEED selects the faults of a soak. 0 means a random seed, which is printed. SOAK_FLAGS has further flags of bin/soak.
 SEED     ?= 0
 DURATION ?= 1h
 
 # The disks are mounted in a namespace of their own. A copy of the mount in another namespace would prevent the repair of a disk.
-soak: as-root lab-packages build runtime bin/soak ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
-	@unshare --mount bin/soak -bin $(CURDIR)/bin/ctl -for $(DURATION) -seed $(SEED)
+soak: as-root lab-packages build runtime bin/soak $(PROMETHEUS) ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
+	@unshare --mount bin/soak -bin $(CURDIR)/bin/ctl -prometheus $(PROMETHEUS) -for $(DURATION) -seed $(SEED) $(SOAK_FLAGS)
 
 TRIALS ?= 20
 

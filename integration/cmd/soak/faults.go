@@ -17,7 +17,7 @@ func allFaults() []fault {
 	for i := range heard {
 		heard[i].inContact = true
 	}
-	return slices.Concat(losses(), sicknesses(), dataPathFaults(), heard)
+	return slices.Concat(losses(), sicknesses(), heard, trialFaults())
 }
 
 // losses returns the faults that cut hosts off from the managers, some of them only if

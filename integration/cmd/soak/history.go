@@ -19,6 +19,9 @@ type line struct {
 	Ran    *containerRun  `json:"ran,omitempty"`
 	Touch  *hostFault     `json:"touch,omitempty"`
 	Failed *failedRequest `json:"failed,omitempty"`
+	Trial  *trialRun      `json:"trial,omitempty"`
+	Answer *explainAnswer `json:"answer,omitempty"`
+	Alerts *firingAlerts  `json:"alerts,omitempty"`
 	End    *end           `json:"end,omitempty"`
 }
 
@@ -56,12 +59,37 @@ type hostFault struct {
 	To    int64  `json:"to"`
 }
 
-// A failedRequest is a request to the web service that got no answer.
+// A failedRequest is a request to a web service that got no answer.
 type failedRequest struct {
-	Host  string `json:"host"` // the host whose published port was used
-	At    int64  `json:"at"`
-	Error string `json:"error"`
-	Cause string `json:"cause,omitempty"` // the last answer of "ctl explain"; "" is "no fault found"
+	// Service is set if the client of a trial has sent the request. That client does not set Cause.
+	Service string `json:"service,omitempty"`
+	Host    string `json:"host"` // the host whose published port was used
+	At      int64  `json:"at"`
+	Error   string `json:"error"`
+	Cause   string `json:"cause,omitempty"` // the last answer of "ctl explain"; "" is "no fault found"
+}
+
+// A trialRun is one trial, from the start of its fault until just before the repair.
+type trialRun struct {
+	Fault    string      `json:"fault"`
+	From     int64       `json:"from"`
+	To       int64       `json:"to"`
+	Requests int64       `json:"requests"` // the number of requests that the client of the trial has sent
+	Want     expectation `json:"want"`
+}
+
+// An explainAnswer is the output of "ctl explain" without arguments, or the error of that command.
+type explainAnswer struct {
+	Asked    int64  `json:"asked"`
+	Answered int64  `json:"answered"`
+	Text     string `json:"text"`
+}
+
+// firingAlerts lists the alerts that fire in Prometheus. Each is the name of the alert, followed by its sorted labels:
+// "SkepNodeFaultCritical code=unreachable node=w1".
+type firingAlerts struct {
+	At     int64    `json:"at"`
+	Alerts []string `json:"alerts"`
 }
 
 // An end closes a history. Later events are not recorded.
@@ -86,6 +114,9 @@ type history struct {
 	containers     []containerRun
 	hostFaults     []hostFault
 	failedRequests []failedRequest
+	trials         []trialRun
+	answers        []explainAnswer
+	alerts         []firingAlerts
 	ended          int64
 }
 
@@ -129,6 +160,12 @@ func (h *history) add(l line) {
 		h.hostFaults = append(h.hostFaults, *l.Touch)
 	case l.Failed != nil:
 		h.failedRequests = append(h.failedRequests, *l.Failed)
+	case l.Trial != nil:
+		h.trials = append(h.trials, *l.Trial)
+	case l.Answer != nil:
+		h.answers = append(h.answers, *l.Answer)
+	case l.Alerts != nil:
+		h.alerts = append(h.alerts, *l.Alerts)
 	case l.End != nil:
 		h.ended = l.End.At
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -15,32 +16,42 @@ import (
 // current leader and the load of the machine can still differ between runs.
 type nemesis struct {
 	*cluster.Fleet
+	monitor *monitor
+	// spare is a host outside the swarm, which is off unless it runs a clone.
+	spare  *lab.Host
 	record *recorder
 	rng    *rand.Rand
-	logf   func(format string, args ...any)
 	// waitRecovered waits until the swarm has recovered after all faults have ended.
 	waitRecovered func(context.Context) error
+}
+
+// logf prints a line with the time of the history.
+func (n *nemesis) logf(format string, args ...any) {
+	fmt.Printf("%8v  %s\n", time.Duration(n.record.now()).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
 // A fault is one kind of failure of hosts. make causes it and returns the repair.
 type fault struct {
 	name string
-	// maxDuration is the longest duration.
-	maxDuration time.Duration
+	// maxDuration is the longest duration, and minDuration the shortest.
+	maxDuration, minDuration time.Duration
 	// victims chooses the affected hosts.
 	victims func(*nemesis, context.Context) []*cluster.Member
-	inject  func(*nemesis, context.Context, []*cluster.Member) (mend func(context.Context) error, err error)
+	inject  injector
 	// inContact reports whether the managers stay in contact with the victims, so that their
 	// tasks must stay there.
 	inContact bool
 }
 
-// run makes faults until ctx ends. It also repairs the last one.
-func (n *nemesis) run(ctx context.Context, faults []fault) error {
+// An injector makes a fault on the victims, and returns the repair. The caller runs a repair that is not nil also after an error.
+type injector = func(*nemesis, context.Context, []*cluster.Member) (mend func(context.Context) error, err error)
+
+// run makes faults until ctx ends or, with once, until each fault has occurred. It also repairs the last one.
+func (n *nemesis) run(ctx context.Context, faults []fault, once bool) error {
 	d := deck{faults: faults}
-	for ctx.Err() == nil {
+	for made := 0; ctx.Err() == nil && (!once || made < len(faults)); made++ {
 		f := d.draw(n.rng)
-		lasts := time.Second + time.Duration(n.rng.Int64N(int64(f.maxDuration)))
+		lasts := max(f.minDuration, time.Second+time.Duration(n.rng.Int64N(int64(f.maxDuration))))
 		calm := n.rng.IntN(2) == 0
 		if err := n.inject(ctx, f, lasts); err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
@@ -74,6 +85,9 @@ func (d *deck) draw(rng *rand.Rand) fault {
 // inject makes one fault, waits, and repairs it.
 func (n *nemesis) inject(ctx context.Context, f fault, lasts time.Duration) error {
 	victims := f.victims(n, ctx)
+	if len(victims) == 0 {
+		return nil
+	}
 	names := ""
 	for _, v := range victims {
 		names += " " + v.Name()
@@ -98,6 +112,15 @@ func (n *nemesis) inject(ctx context.Context, f fault, lasts time.Duration) erro
 
 func anyMember(n *nemesis, _ context.Context) []*cluster.Member {
 	return []*cluster.Member{n.Members[n.rng.IntN(len(n.Members))]}
+}
+
+// anyWorker returns nil if the swarm has no worker. The nemesis then skips the fault.
+func anyWorker(n *nemesis, _ context.Context) []*cluster.Member {
+	workers := n.Members[len(n.Managers()):]
+	if len(workers) == 0 {
+		return nil
+	}
+	return []*cluster.Member{workers[n.rng.IntN(len(workers))]}
 }
 
 func anyManager(n *nemesis, _ context.Context) []*cluster.Member {

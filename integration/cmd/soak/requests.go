@@ -99,11 +99,17 @@ func checkRequests(h history) error {
 
 // unexplainedOutages returns the series of requests that failed while "ctl explain" found no fault. Successful requests
 // do not end a series, because a dead replica fails only its share. A new fault does, because the managers need time to
-// notice each. Requests through a host that has a fault do not count: a load balancer would avoid that host.
-func (h history) unexplainedOutages() (outages [][]failedRequest) {
+// notice each. Requests through a host that has a fault do not count: a load balancer would avoid that host. The requests of
+// trials have their own check, which counts them through every host.
+func (h history) unexplainedOutages() [][]failedRequest {
 	failed := slices.DeleteFunc(slices.Clone(h.failedRequests), func(r failedRequest) bool {
-		return r.Cause != "" || h.hasFault(r.Host, r.At)
+		return r.Service != "" || r.Cause != "" || h.hasFault(r.Host, r.At)
 	})
+	return h.outages(failed)
+}
+
+// outages sorts failed requests, and divides them into series. A series ends after outageGap without a failure, or when a fault begins.
+func (h history) outages(failed []failedRequest) (outages [][]failedRequest) {
 	slices.SortFunc(failed, func(a, b failedRequest) int { return cmp.Compare(a.At, b.At) })
 	begin := 0
 	for i, r := range failed {

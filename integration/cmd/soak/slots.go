@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -27,11 +28,15 @@ const (
 //
 // Faults of other hosts excuse neither, and a fault during which a host must stay in
 // contact excuses nothing. The check has no false alarms from timing: two containers
-// overlap only if two scans found both.
+// overlap only if two scans found both. It leaves out the services of trials, which are
+// updated and removed on purpose.
 func checkSlots(h history) error {
 	var faults []error
 	bySlot := map[string][]containerRun{}
 	for _, r := range h.containers {
+		if strings.HasPrefix(r.Slot, trialPrefix) {
+			continue
+		}
 		bySlot[r.Slot] = append(bySlot[r.Slot], r)
 		if r.Gone > 0 && !h.excused(r.Host, r.To, r.Gone) {
 			faults = append(faults, fmt.Errorf("slots: %s ended at %v without a fault on that host", r, seconds(r.Gone)))

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -21,13 +20,26 @@ import (
 // containerd's images, and the free space that a manager requires.
 const diskBytes = 1 << 30
 
+// logDiskBytes is the size of each host's disk for the logs of containers.
+const logDiskBytes = 256 << 20
+
 // soak makes faults on a fleet and returns the recorded history, even after an error.
 func soak(ctx context.Context, c config) (h history, err error) {
-	f, err := cluster.New(ctx, cluster.Config{Ctl: c.ctl, Managers: c.managers, Workers: c.workers, DiskBytes: diskBytes, Init: "--default-network host"})
+	f, err := cluster.New(ctx, cluster.Config{
+		Ctl: c.ctl, Managers: c.managers, Workers: c.workers, DiskBytes: diskBytes, LogDiskBytes: logDiskBytes,
+		Init: "--default-network host", Daemon: metricsFlags,
+	})
 	if err != nil {
 		return h, err
 	}
-	defer func() { err = errors.Join(err, keepLogs(f, c.dir, err), f.Close()) }()
+	defer func() { err = errors.Join(err, keepLogs(f, c.dir), f.Close()) }()
+	n := &nemesis{Fleet: f, rng: rand.New(rand.NewPCG(c.seed, 0)), waitRecovered: func(ctx context.Context) error { return waitRecovered(ctx, f) }}
+	if n.monitor, err = startMonitor(ctx, f, c.prometheus); err != nil {
+		return h, fmt.Errorf("start Prometheus: %w", err)
+	}
+	if n.spare, err = addSpareHost(f); err != nil {
+		return h, err
+	}
 	for name, replicas := range services {
 		how := fmt.Sprintf("--replicas %d", replicas)
 		if replicas == 0 {
@@ -41,39 +53,31 @@ func soak(ctx context.Context, c config) (h history, err error) {
 			return h, err
 		}
 	}
-	r, err := record(filepath.Join(c.dir, "history.jsonl"))
-	if err != nil {
+	if n.record, err = record(filepath.Join(c.dir, "history.jsonl")); err != nil {
 		return h, err
 	}
-	err = runFaults(ctx, c, f, r)
-	h, closed := r.close()
+	err = runFaults(ctx, c, n)
+	h, closed := n.record.close()
 	return h, errors.Join(err, closed, checkLogs(f))
 }
 
 // runFaults runs the clients, the watcher and the nemesis, and finally reads every register
 // once more.
-func runFaults(ctx context.Context, c config, f *cluster.Fleet, r *recorder) error {
+func runFaults(ctx context.Context, c config, n *nemesis) error {
+	f, r := n.Fleet, n.record
 	users := &clients{fleet: f, record: r}
 	var all sync.WaitGroup
 	run, stop := context.WithCancel(ctx)
-	all.Go(func() { users.run(run, 2*c.managers, c.seed) })
+	all.Go(func() { users.run(run, c.clients*c.managers, c.seed) })
 	all.Go(func() { (&watcher{fleet: f, record: r}).run(run) })
 	all.Go(func() { (&webClient{fleet: f, record: r}).run(run) })
-	began := time.Now()
-	n := &nemesis{
-		Fleet: f, record: r, rng: rand.New(rand.NewPCG(c.seed, 0)),
-		waitRecovered: func(ctx context.Context) error { return waitRecovered(ctx, f) },
-		logf: func(format string, args ...any) {
-			fmt.Printf("%8v  %s\n", time.Since(began).Round(time.Second), fmt.Sprintf(format, args...))
-		},
-	}
 	span, end := context.WithTimeout(ctx, c.span)
-	err := n.run(span, filterFaults(allFaults(), c.only))
+	err := n.run(span, filterFaults(allFaults(), c.only), c.once)
 	end()
 	if err == nil && ctx.Err() == nil {
 		err = n.waitRecovered(ctx)
 	}
-	if err == nil {
+	if err == nil && ctx.Err() == nil {
 		err = users.finalReads(ctx)
 	}
 	stop()
@@ -110,14 +114,13 @@ func (c *clients) finalReads(ctx context.Context) error {
 	return nil
 }
 
-// keepLogs writes the daemons' logs beside the history of a failed run.
-func keepLogs(f *cluster.Fleet, dir string, failed error) error {
-	if failed == nil {
-		return nil
-	}
-	var all []error
-	for _, m := range f.Members {
-		all = append(all, os.WriteFile(filepath.Join(dir, m.Name()+".log"), []byte(m.LogTail(8<<20)), 0o644))
+// keepLogs writes the daemons' logs beside the history. It does so after every run, because the history is checked only later.
+func keepLogs(f *cluster.Fleet, dir string) error {
+	all := []error{os.MkdirAll(dir, 0o755)}
+	for _, h := range f.Lab.Hosts() {
+		if log := h.LogTail(8 << 20); log != "" {
+			all = append(all, os.WriteFile(filepath.Join(dir, h.Name()+".log"), []byte(log), 0o644))
+		}
 	}
 	return errors.Join(all...)
 }

@@ -32,6 +32,8 @@ type Config struct {
 	// DiskBytes is the size of each host's own disk. With 0, the host uses the machine's
 	// disk.
 	DiskBytes int64
+	// LogDiskBytes is the size of each host's separate disk for the logs of containers. With 0, the host has none.
+	LogDiskBytes int64
 	// Init contains further flags for "ctl swarm init", such as "--dispatcher-heartbeat
 	// 1s".
 	Init string
@@ -48,7 +50,7 @@ type Fleet struct {
 	witness *Member // nil without one
 }
 
-// A Member is one host of the fleet. Only Dial, the queries that use it, and Request are safe for concurrent use.
+// A Member is one host of the fleet. Only Dial, the queries that use it, and the requests are safe for concurrent use.
 type Member struct {
 	*lab.Host
 	Manager bool
@@ -88,6 +90,11 @@ func (f *Fleet) start(ctx context.Context, c Config) error {
 		f.Members = append(f.Members, m)
 		if c.DiskBytes > 0 {
 			if err := h.CreateDisk(c.DiskBytes); err != nil {
+				return err
+			}
+		}
+		if c.LogDiskBytes > 0 {
+			if err := h.CreateLogDisk(c.LogDiskBytes); err != nil {
 				return err
 			}
 		}

@@ -57,9 +57,19 @@ func (m *Member) Tasks(ctx context.Context, service string) ([]*controlv1.TaskVi
 // A Finding is a fault that "ctl explain" shows.
 type Finding struct{ Cause string }
 
+// ExplainLimit limits one run of "ctl explain". The manager waits for nodes that do not answer.
+const ExplainLimit = 3 * callTimeout
+
+// ExplainText returns what an operator sees who types "ctl explain" on the member.
+func (m *Member) ExplainText(ctx context.Context) (string, error) {
+	ctx, stop := context.WithTimeout(ctx, ExplainLimit)
+	defer stop()
+	return m.Run(ctx, "ctl explain")
+}
+
 // Explain returns the findings of "ctl explain" without arguments on the member.
 func (m *Member) Explain(ctx context.Context) ([]Finding, error) {
-	ctx, stop := context.WithTimeout(ctx, 3*callTimeout) // the manager waits for nodes that do not answer
+	ctx, stop := context.WithTimeout(ctx, ExplainLimit)
 	defer stop()
 	out, err := m.Run(ctx, "ctl explain --format json")
 	if err != nil {

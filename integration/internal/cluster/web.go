@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// webPort is the port of the web server, in its containers and on all nodes.
-	webPort = 8080
+	// WebPort is the port of the web server in its containers. CreateWeb publishes the same port on all nodes.
+	WebPort = 8080
 	// webPage is a file in /etc that the web server returns.
 	webPage = "/group"
 	// requestLimit is the time after which a request has failed.
@@ -24,18 +24,34 @@ func (f *Fleet) CreateWeb(ctx context.Context, name, flags string) error {
 	if _, err := f.Members[0].Run(ctx, "ctl network create "+name); err != nil {
 		return err
 	}
-	return f.create(ctx, name, fmt.Sprintf("--network %s --publish %d:%[2]d %s", name, webPort, flags),
-		fmt.Sprintf("sh -c 'httpd -p 0.0.0.0:%d -h /etc && exec %s'", webPort, program))
+	return f.create(ctx, name, fmt.Sprintf("--network %s --publish %d:%[2]d %s", name, WebPort, flags),
+		fmt.Sprintf("sh -c 'httpd -p 0.0.0.0:%d -h /etc && exec %s'", WebPort, program))
+}
+
+// ListenOnLoopback is the flag of "ctl service update" after which the web server of CreateLoggingWeb listens only on loopback.
+const ListenOnLoopback = "--env-add LISTEN=127.0.0.1"
+
+// logLineBytes is the length of each line in the log of CreateLoggingWeb. With long lines, a few requests fill the pipes of a container.
+const logLineBytes = 1000
+
+// CreateLoggingWeb adds a web service to the network of an earlier CreateWeb, publishes it at a port, and does not wait for its tasks.
+// The server has an HTTP health check, and logs each request before it answers. So it stops answering if its output blocks.
+func (f *Fleet) CreateLoggingWeb(ctx context.Context, name, network string, port uint16, flags string) error {
+	return f.create(ctx, name, fmt.Sprintf("--detach --network %s --publish %d:%d --health-http %[3]d%s %s", network, port, WebPort, webPage, flags),
+		fmt.Sprintf(`sh -c 'httpd -f -vv -p ${LISTEN:-0.0.0.0}:%d -h /etc 2>&1 | awk "{ printf \"%%-%ds\n\", \$0; fflush() }" & exec %s'`, WebPort, logLineBytes, program))
 }
 
 // WebHealthCheck returns the flags of CreateWeb for a health check that asks the web server.
 func WebHealthCheck() string {
-	return fmt.Sprintf("--health-cmd 'wget -qO /dev/null http://127.0.0.1:%d%s' --health-interval 3s --health-timeout 3s", webPort, webPage)
+	return fmt.Sprintf("--health-cmd 'wget -qO /dev/null http://127.0.0.1:%d%s' --health-interval 3s --health-timeout 3s", WebPort, webPage)
 }
 
 // Request sends a request to the service of CreateWeb through the member, on a new connection.
-func (m *Member) Request(ctx context.Context) error {
-	url := "http://" + netip.AddrPortFrom(m.Address(), webPort).String() + webPage
+func (m *Member) Request(ctx context.Context) error { return m.RequestAt(ctx, WebPort) }
+
+// RequestAt is like Request for the web service that is published at a port.
+func (m *Member) RequestAt(ctx context.Context, port uint16) error {
+	url := "http://" + netip.AddrPortFrom(m.Address(), port).String() + webPage
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
