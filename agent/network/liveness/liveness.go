@@ -1,7 +1,8 @@
 // Package liveness finds out which other nodes have stopped answering. It asks their routers by ARP, over the link that carries
 // the packets of containers.
 //
-// Call [Contacts.Exchange], read the result with Silent, wait as long as Pause returns, and repeat.
+// Call [Contacts.Exchange], read the result with Silent, wait as long as Pause returns, and repeat. For a survey alone, wait as long
+// as SurveyWait returns.
 //
 // The caller chooses the nodes to ask. Silent has a verdict within a second, with which package state takes the tasks of silent nodes
 // out of service. Survey has a slower and more certain one for the managers.

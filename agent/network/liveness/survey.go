@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// SurveyPause is the longest time between two exchanges for a survey, and the time between two of its requests to a node.
+	// SurveyPause is the time for which a survey waits for an answer, and so the time between two requests to a node that does not answer.
 	SurveyPause = time.Second
 	// surveyRest is the time for which a survey does not ask a node that has answered. Answers to the quicker requests count too,
 	// so a node with tasks costs no further packets.
@@ -17,6 +17,8 @@ const (
 	// minUnanswered is the number of requests in a row without an answer after which a survey calls a node silent. They outlast
 	// two repetitions of a handshake.
 	minUnanswered = 12
+	// early makes a request due a little sooner, so that an exchange just before the due time does not delay it by a whole pause.
+	early = SurveyPause / 10
 )
 
 // A survey finds out slowly and with certainty which nodes answer, for the managers. It counts requests and not time, so a pause
@@ -37,7 +39,7 @@ func (s *survey) updateSurvey(now time.Time, nodes, answers map[overlay.Number]n
 		s.surveyed = map[overlay.Number]*surveyedNode{}
 	}
 	maps.DeleteFunc(s.surveyed, func(n overlay.Number, _ *surveyedNode) bool { _, is := nodes[n]; return !is })
-	const early = SurveyPause / 10 // so that an exchange just before the due time does not delay a request by a whole pause
+	restEnds := false
 	for n := range nodes {
 		node := s.surveyed[n]
 		if node == nil {
@@ -47,12 +49,32 @@ func (s *survey) updateSurvey(now time.Time, nodes, answers map[overlay.Number]n
 		if _, has := answers[n]; has {
 			*node = surveyedNode{answered: true, due: now.Add(surveyRest - early)}
 		}
-		if !now.Before(node.due) {
+		restEnds = restEnds || node.rests() && !now.Before(node.due)
+	}
+	for n, node := range s.surveyed {
+		// Requests that leave together wake this process and the tunnel process only once.
+		joins := restEnds && node.rests() && node.due.Sub(now) <= surveyRest-SurveyPause
+		if joins || !now.Before(node.due) {
 			node.unanswered, node.due = node.unanswered+1, now.Add(SurveyPause-early)
 			ask = append(ask, n)
 		}
 	}
 	return ask
+}
+
+// rests reports whether the node has answered the last request.
+func (n *surveyedNode) rests() bool { return n.answered && n.unanswered == 0 }
+
+// SurveyWait returns the time until the survey needs the next exchange. It is longer than SurveyPause while all nodes have answered.
+func (s *survey) SurveyWait(now time.Time) time.Duration {
+	if len(s.surveyed) == 0 {
+		return SurveyPause
+	}
+	wait := surveyRest
+	for _, node := range s.surveyed {
+		wait = min(wait, node.due.Add(early).Sub(now))
+	}
+	return max(wait, SurveyPause)
 }
 
 // Survey returns the surveyed nodes that answer and those that are silent, in ascending order. A node is silent after about 15 s

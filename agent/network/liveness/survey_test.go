@@ -92,3 +92,35 @@ func TestPacketLossMakesANodeSilentOnlyForMoments(t *testing.T) {
 		}
 	}
 }
+
+func TestASurveyOfNodesThatAnswerNeedsTwoExchangesInFourSeconds(t *testing.T) {
+	t.Parallel()
+	var s survey
+	var now time.Time
+	nodes, answers := map[overlay.Number]none{}, map[overlay.Number]none{}
+	run := func(d time.Duration, answering bool) (exchanges int) {
+		for end := now.Add(d); now.Before(end); now = now.Add(s.SurveyWait(now)) {
+			asked := s.updateSurvey(now, nodes, answers)
+			clear(answers)
+			for _, n := range asked {
+				if answering {
+					answers[n] = none{}
+				}
+			}
+			exchanges++
+		}
+		return exchanges
+	}
+	for n := range overlay.Number(4) { // each begins in another second
+		nodes[n] = none{}
+		run(SurveyPause, true)
+	}
+	run(12*time.Second, true)
+	if got := run(time.Minute, true); got != 30 {
+		t.Errorf("got %d exchanges in a minute, want 30", got)
+	}
+	run(16*time.Second, false)
+	if _, silent := s.Survey(0); len(silent) != len(nodes) {
+		t.Errorf("after 16 s without an answer, the silent nodes are %v, want all", silent)
+	}
+}

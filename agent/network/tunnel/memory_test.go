@@ -1,23 +1,31 @@
 package tunnel
 
 import (
+	"fmt"
 	"runtime"
 	"runtime/debug"
 	"testing"
+
+	"github.com/skep-project/skep/agent/network/networktest"
 )
 
 func TestTheMemoryLimitFollowsTheQueuesOfSilentHosts(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	limit := func() int64 {
-		runtime.GC()
-		limitMemory()
-		return debug.SetMemoryLimit(-1)
+	defer keepLimitingMemory()()
+	await := func(want string, is func(limit int64) bool) {
+		t.Helper()
+		networktest.Eventually(t, func() error {
+			runtime.GC()
+			if limit := debug.SetMemoryLimit(-1); !is(limit) {
+				return fmt.Errorf("the limit is %d, want %s", limit, want)
+			}
+			return nil
+		})
 	}
 	const queued = 20 * 8 << 20
 	queues := make([]byte, queued)
-	during := limit()
+	await("room above the queues", func(limit int64) bool { return limit >= queued+minHeadroom })
+	during := debug.SetMemoryLimit(-1)
 	runtime.KeepAlive(queues)
-	if after := limit(); during < queued+minHeadroom || after >= during {
-		t.Errorf("the limit is %d with %d queued bytes, and %d after them; want room above them, and then less", during, queued, after)
-	}
+	await("less after the queues", func(limit int64) bool { return limit < during-minHeadroom })
 }

@@ -50,7 +50,7 @@ type Config struct {
 // namespace of the process. It reads the file again for each value from reload. Run returns
 // when ctx ends, or with an error when the link is deleted.
 func Run(ctx context.Context, c Config, reload <-chan os.Signal, ready func()) error {
-	limitMemory()
+	defer keepLimitingMemory()()
 	t := &tunnelDevice{file: c.File, first: map[wgtypes.Key]int{}, hasRoute: hasRoute}
 	var err error
 	if c.Link == nil {
@@ -78,20 +78,21 @@ func Run(ctx context.Context, c Config, reload <-chan os.Signal, ready func()) e
 func (t *tunnelDevice) run(ctx context.Context, log *slog.Logger, reload <-chan os.Signal) error {
 	check := time.NewTicker(silenceCheck)
 	defer check.Stop()
-	first := time.NewTimer(firstHandshakeWait())
-	defer first.Stop()
+	var first <-chan time.Time // nil while no first handshake is open, so that an idle process sleeps
 	for {
+		if first == nil && len(t.first) > 0 {
+			first = time.After(firstHandshakeWait())
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-t.Wait():
 			return fmt.Errorf("tunnel: link %s is gone", overlay.VXLANLink)
-		case <-first.C:
-			limitMemory()
+		case <-first:
+			first = nil
 			if err := t.repeatFirst(); err != nil {
 				log.WarnContext(ctx, "starting handshakes with new hosts failed, will retry", slog.Any("err", err))
 			}
-			first.Reset(firstHandshakeWait())
 		case now := <-check.C:
 			if err := t.restartSilent(now); err != nil {
 				log.WarnContext(ctx, "starting handshakes with silent hosts failed, will retry", slog.Any("err", err))
