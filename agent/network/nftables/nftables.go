@@ -2,7 +2,8 @@
 //
 // A [Firewall] is the tables of one network namespace. [Firewall.Apply] loads them with the program nft, and
 // [Firewall.Change] changes single elements by netlink. An [Exception] lets the packets of a link pass the default of
-// other programs' firewalls, in nftables and in legacy iptables. [ReadTables] and [ReadCounters] read what the kernel has.
+// other programs' firewalls, in nftables and in legacy iptables. [ReadTables] and [ReadCounters] read what the kernel has, and a
+// [Subscription] tells when a program has changed rules.
 //
 // Package plan decides what the tables contain, and package router when they change. Most functions act on the network
 // namespace of the calling thread, see [netns.Do].

@@ -234,6 +234,7 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 			if err := r.hostFirewall.ApplyAfter(ctx, checked, r.tables(ctx, want.Host, ipv6.Host)...); err != nil {
 				return err
 			}
+			r.hostRules, _ = nftables.ReadHandles() // without them, the rules count as lost
 			return forward(closed)
 		}),
 	)

@@ -78,6 +78,8 @@ type Router struct {
 	key          sealed.Secret // of the last update
 	firewall     nftables.Firewall
 	hostFirewall nftables.Firewall
+	// hostRules identifies the rules of hostFirewall at the last comparison. Changes of services keep these rules.
+	hostRules nftables.Handles
 	// hostSettings contains the network settings of the host on which the last apply relies; nil:
 	// unknown.
 	hostSettings map[string]string

@@ -94,10 +94,13 @@ func (r *Router) follow(w overlay.WireGuard, handshakes map[wgtypes.Key]time.Tim
 	return w.Follow(handshakes)
 }
 
+// ExpectsNewKeys reports whether another host has announced a key that it does not use yet.
+func (r *Router) ExpectsNewKeys() bool { return len(r.nextKeys) > 0 }
+
 // PeerHasNewKey reports whether another host has changed its key since the last change of the link.
 // The managers send that too, but this host can be out of contact with them.
 func (r *Router) PeerHasNewKey() bool {
-	if len(r.nextKeys) == 0 {
+	if !r.ExpectsNewKeys() {
 		return false
 	}
 	router, err := openKernel(r.Namespace())
