@@ -181,6 +181,7 @@ type Runtime struct {
 	gate     freezer.Gate // by container, and by volumeKeys
 	claims   snapshot.Claims
 	released chan struct{} // capacity 1: a snapshot has lost its claim
+	claimed  chan struct{} // capacity 1: there can be a new claim
 
 	cleanupInterval, startTimeout time.Duration // the constants, except in tests
 
@@ -220,6 +221,7 @@ func New(cfg Config) (*Runtime, error) {
 	r := &Runtime{cfg: cfg, host: thisHost(), ranges: ranges, client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
 		devices: offers, discardLog: newDiscardLog(), cleanupInterval: cleanupInterval, startTimeout: startTimeout}
 	r.claims, r.released = snapshot.Claims(filepath.Join(cfg.RunDir, "volume-snapshots")), make(chan struct{}, 1)
+	r.claimed = make(chan struct{}, 1)
 	r.former = r.formerProcesses()
 	return r, nil
 }

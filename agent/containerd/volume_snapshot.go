@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -121,6 +122,7 @@ func (r *snapshotRun) begin(ctx context.Context, i int, m *modelv1.Mount) (s vol
 	}
 	parent := r.cfg.Volumes.SnapshotsDir(v.Name)
 	_ = r.claims.Sweep(parent) // frees the space of the last run now; sweepSnapshots reports a failure
+	defer wait.Notify(r.claimed)
 	if s.dir, err = r.claims.Create(r.spec.Task, i, parent); err != nil {
 		return s, fmt.Errorf("snapshot of %s: %w", v.Name, err)
 	}

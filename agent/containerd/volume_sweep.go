@@ -63,11 +63,25 @@ func (r *Runtime) sweepSnapshots() error {
 
 // watchSnapshotDisks kills the tasks whose snapshots are on a disk that is about to be full, until ctx ends.
 func (r *Runtime) watchSnapshotDisks(ctx context.Context) {
+	watchClaims(ctx, r.claims, r.claimed, func(dir string, task id.ID) {
+		if r.programRuns(task) && snapshot.IsDiskCritical(dir) {
+			r.killForSpace(ctx, task)
+		}
+	})
+}
+
+// watchClaims calls check for each claim in every snapshotDiskInterval, until ctx ends. Without claims, it sleeps until claimed
+// gets a value, so that it does not wake an idle node.
+func watchClaims(ctx context.Context, claims snapshot.Claims, claimed <-chan struct{}, check func(dir string, task id.ID)) {
 	for wait.Sleep(ctx, snapshotDiskInterval) {
-		claimed, _ := r.claims.All() // sweepSnapshots reports a failure
-		for dir, task := range claimed {
-			if r.programRuns(task) && snapshot.IsDiskCritical(dir) {
-				r.killForSpace(ctx, task)
+		all, err := claims.All() // sweepSnapshots reports a failure
+		for dir, task := range all {
+			check(dir, task)
+		}
+		if len(all) == 0 && err == nil {
+			select {
+			case <-claimed:
+			case <-ctx.Done():
 			}
 		}
 	}
