@@ -6,9 +6,6 @@ import (
 	"log/slog"
 	"os"
 	"time"
-
-	"github.com/skep-project/skep/agent/network/nftables"
-	"github.com/skep-project/skep/internal/wait"
 )
 
 // A firewallWatch makes Run look at the host's rules when the kernel reports a change of nftables, so that a reload of the host's
@@ -19,9 +16,15 @@ type firewallWatch struct {
 	// program that changes its rules all the time does not delay the repair of the tables "skep".
 	own, foreign pacedLook
 
-	subscription *nftables.Subscription // nil: none
-	ended        chan struct{}          // closed when the goroutine that reads subscription has ended
-	failing      bool                   // the last attempt to subscribe has failed
+	subscription subscription  // nil: none
+	ended        chan struct{} // closed when the goroutine that reads subscription has ended
+	failing      bool          // the last attempt to subscribe has failed
+}
+
+// A subscription is the result of Router.Subscribe.
+type subscription interface {
+	Forward(own, foreign chan<- struct{}) error
+	Close()
 }
 
 // watchFirewall subscribes to the events while the host has rules, and again if the subscription has failed. Without a
@@ -43,7 +46,7 @@ func (m *Manager) watchFirewall(ctx context.Context) {
 	warn := func(err error) {
 		m.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot watch the host's firewall, so a reload can close published ports for 5 s; will retry", slog.Any("err", err))
 	}
-	subscription, err := m.router.Subscribe()
+	events, err := m.router.Subscribe()
 	if err != nil && !w.failing {
 		warn(err)
 	}
@@ -51,27 +54,13 @@ func (m *Manager) watchFirewall(ctx context.Context) {
 		return
 	}
 	ended := make(chan struct{})
-	w.subscription, w.ended = subscription, ended
+	w.subscription, w.ended = events, ended
 	go func() {
 		defer close(ended)
-		if err := forwardEvents(subscription, w.own.events, w.foreign.events); !errors.Is(err, os.ErrClosed) {
+		if err := events.Forward(w.own.events, w.foreign.events); !errors.Is(err, os.ErrClosed) {
 			warn(err)
 		}
 	}()
-}
-
-// forwardEvents notifies own and foreign of the events until the subscription ends. It begins with a notification of both, for the
-// changes before the subscription.
-func forwardEvents(from *nftables.Subscription, own, foreign chan<- struct{}) (err error) {
-	for e := (nftables.Event{Own: true, Foreign: true}); err == nil; e, err = from.Next() {
-		if e.Own {
-			wait.Notify(own)
-		}
-		if e.Foreign {
-			wait.Notify(foreign)
-		}
-	}
-	return err
 }
 
 // stop ends the subscription, if there is one, and waits for its goroutine.

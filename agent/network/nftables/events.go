@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 // maxEventPacket is the size in bytes of the buffer for one packet of events. The kernel's packets have at most 8 KiB. The events
@@ -52,8 +53,22 @@ func Subscribe(path string) (*Subscription, error) {
 	return s, nil
 }
 
-// Close ends the subscription. It can be called concurrently with Next, which then returns [os.ErrClosed].
+// Close ends the subscription. It can be called concurrently with Forward or Next, which then return [os.ErrClosed].
 func (s *Subscription) Close() { s.socket.Close() }
+
+// Forward notifies own of each event for the tables "skep", and foreign of each event for other tables, until the subscription
+// ends. Both have capacity 1. It begins with a notification of both, for the changes before the subscription.
+func (s *Subscription) Forward(own, foreign chan<- struct{}) (err error) {
+	for e := lostEvents; err == nil; e, err = s.Next() {
+		if e.Own {
+			wait.Notify(own)
+		}
+		if e.Foreign {
+			wait.Notify(foreign)
+		}
+	}
+	return err
+}
 
 // Next waits for the next event. It skips changes of sets and their elements, which programs such as CrowdSec make all the
 // time. If the socket was full and the kernel has dropped events, Next returns an event for all tables.
