@@ -74,7 +74,7 @@ func noHosts(_ context.Context, s scenario, o options, res *results) (*environme
 	if os.Geteuid() != 0 {
 		return nil, errors.New("lab hosts need root")
 	}
-	return &environment{scenario: s, book: res, ctl: o.ctl}, nil
+	return &environment{scenario: s, book: res, ctl: o.ctl, baseCtl: o.baseCtl}, nil
 }
 
 // besideDocker does the same work on a swarm of Docker Engines and on Skep. Each has its own lab hosts. Both exist all the time and take

@@ -71,6 +71,7 @@ type options struct {
 	dir      string
 	profiles string
 	ctl      string
+	baseCtl  string
 	fill     string
 	short    bool
 
@@ -98,6 +99,7 @@ func parse(args []string) (options, error) {
 	f.StringVar(&o.dir, "dir", "/var/tmp", "directory on the disk to measure")
 	f.StringVar(&o.profiles, "cpuprofile", "", "directory for the managers' CPU profiles")
 	f.StringVar(&o.ctl, "bin", "bin/ctl", "the ctl binary for lab hosts; containerd and runc must be in the same directory")
+	f.StringVar(&o.baseCtl, "base-bin", "", "idle-node: the ctl binary of the version to compare with; containerd and runc must be in the same directory")
 	f.BoolVar(&o.short, "short", false, "run every scenario once with small numbers and without targets, only to test that it works")
 	if err := f.Parse(args); err != nil {
 		return o, err

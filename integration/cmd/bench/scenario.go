@@ -105,6 +105,7 @@ type environment struct {
 	book     *results
 	dir      string
 	ctl      string // the binary for the lab hosts that a scenario makes itself
+	baseCtl  string // that of the version to compare with; can be empty
 	cleanups []func() error
 }
 

@@ -111,6 +111,7 @@ var scenarios = []scenario{
 		others: []string{"outage-volume 3m", "outage-idle 1m", "outage-docker 3m"}},
 	{name: "outage-volume", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: inFirstRun(volumeOutages), rows: volumeOutageRows()},
 	{name: "outage-idle", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: inFirstRun(idleWorkers), rows: map[string]target{idleWorker: none}},
+	{name: "idle-node", managers: 1, agents: 4, kind: labHosts, setup: noHosts, slow: true, measure: idleNodes, rows: idleNodeRows()},
 	{name: "volume-backup", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: volumeBackups, rows: backupRows()},
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
