@@ -65,6 +65,16 @@ func (s *survey) updateSurvey(now time.Time, nodes, answers map[overlay.Number]n
 // rests reports whether the node has answered the last request.
 func (n *surveyedNode) rests() bool { return n.answered && n.unanswered == 0 }
 
+// AllAnswer reports whether the survey has nodes, and none of them has missed a request since its last answer.
+func (s *survey) AllAnswer() bool {
+	for _, node := range s.surveyed {
+		if !node.answered || node.unanswered > 1 { // the answer to the last request may be on its way
+			return false
+		}
+	}
+	return len(s.surveyed) > 0
+}
+
 // SurveyWait returns the time until the survey needs the next exchange. It is longer than SurveyPause while all nodes have answered.
 func (s *survey) SurveyWait(now time.Time) time.Duration {
 	if len(s.surveyed) == 0 {
