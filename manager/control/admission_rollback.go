@@ -54,6 +54,10 @@ func (a *admission) rollBackRelease() error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: the managers do not have a previous release to roll back to", a.name),
 			"deploy the earlier settings again, for example with: ctl service update --image IMAGE "+a.name)
 	}
+	if release == a.svc.GetPrevious() && hasRejectedPrevious(a.svc) { // an operator repeats a command that was interrupted
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s was already rolled back from %s, and nothing was changed", a.name, a.describeRevision(release)),
+			"to see the state of that rollback, run: ctl service ps "+a.name)
+	}
 	template, err := a.withCurrentFiles(a.templateOf(release))
 	if err != nil {
 		return err
@@ -67,9 +71,7 @@ func (a *admission) rollBackRelease() error {
 		return rpc.Refuse(fmt.Errorf("the previous release needs a network that was removed: %w", err),
 			"deploy the earlier settings again, for example with: ctl service update --image IMAGE "+a.name)
 	}
-	if release != a.svc.GetPrevious() || !hasAbandonedCanary(a.svc) {
-		a.svc.Canaries = 0
-	}
+	a.svc.Canaries = 0
 	if a.svc.Previous, err = a.putRevision(&modelv1.Revision{Template: template}); err != nil {
 		return err
 	}

@@ -144,10 +144,6 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 			restarted.Force = 1
 			w.deploy(web, restarted)
 		}, "v1 two"},
-		"a second time": {func(w *world, web id.ID) {
-			w.rotateFor(web, "two")
-			w.completeRollback(true)
-		}, "v2 two"},
 		"after a release that added a secret": {func(w *world, web id.ID) {
 			w.secret("other", "x")
 			w.deploy(web, release("v3", "key", "other"))
@@ -171,6 +167,31 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 				t.Errorf("warnings %q, want only the revision and its image", got)
 			}
 			w.wantRelease(c.want)
+		})
+	}
+}
+
+func TestThePreviousReleaseIsNeverOneThatARollbackHasLeft(t *testing.T) {
+	t.Parallel()
+	for name, rollBack := range map[string]func(w *world, web id.ID){
+		"a plain rollback":     func(w *world, _ id.ID) { w.completeRollback(false) },
+		"a completed rollback": func(w *world, _ id.ID) { w.completeRollback(true) },
+		"a rollback in progress, after a rotation": func(w *world, web id.ID) {
+			w.rotateFor(web, "one, renewed")
+			if _, err := w.tryRollback(true); err != nil {
+				w.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w, web := newReleaseWorld(t, featurelevel.Sixth)
+			rollBack(w, web)
+			_, err := w.tryRollback(true)
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "was already rolled back from revision", "ctl service ps web")
+			if dir := w.View("web").GetTemplate().GetContainer().GetDir(); dir != "/v1" {
+				t.Errorf("service web runs %s, want /v1", dir)
+			}
 		})
 	}
 }
