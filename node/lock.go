@@ -42,6 +42,11 @@ func (n *Node) unavailableReason() error {
 	if n.needsFIPS() {
 		return errNeedsFIPS()
 	}
+	if _, mem, _ := n.get(); mem != nil {
+		if proof := mem.currentSuspicion().proof(); proof != "" {
+			return rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", proof)
+		}
+	}
 	return nil
 }
 

@@ -219,6 +219,8 @@ func (mem *member) refuseToLeave(v view) error {
 		voters = v.manager.Voters()
 	}
 	switch {
+	case v.clone != "":
+		return onlyForce("this machine is a clone of a manager; if it leaves, the original is not affected")
 	case voters.Self && voters.Managers == 0:
 		return onlyForce("this node is the last manager: if it leaves, the swarm's state is lost")
 	case v.revoked != "":

@@ -189,6 +189,9 @@ func TestACloneThatLeavesDoesNotRemoveTheOriginal(t *testing.T) {
 		if _, err := s.clone.local().Join(t.Context(), &localv1.JoinRequest{Token: token, Remotes: []string{s.ms[0].addr}}); err == nil || !strings.Contains(err.Error(), "is a clone") {
 			t.Errorf("the clone joins without leaving first: %v, want a refusal", err)
 		}
+		if _, err := s.clone.control().ListNodes(t.Context(), &controlv1.ListNodesRequest{}); err == nil || !strings.Contains(err.Error(), "two machines") {
+			t.Errorf("a command on the clone: %v, want that two machines use the identity", err)
+		}
 		if _, err := s.clone.local().Leave(t.Context(), &localv1.LeaveRequest{Force: true}); err != nil {
 			t.Fatal(err)
 		}
