@@ -10,9 +10,14 @@ import (
 	"github.com/skep-project/skep/ca/keystore"
 )
 
-// addressCheckInterval is the interval at which a node checks that its machine still has the
-// advertised address.
-const addressCheckInterval = 10 * time.Second
+const (
+	// addressCheckInterval is the interval at which a manager checks that its machine still has the advertised address, and at
+	// which any node looks for a missing address.
+	addressCheckInterval = 10 * time.Second
+	// workerAddressCheckInterval is that interval on a worker that has its address. It is longer, to save the CPU time of an idle
+	// node. A new address usually causes a new session, after which the worker checks at once.
+	workerAddressCheckInterval = time.Minute
+)
 
 // errAddressChanged ends a manager that must restart at another address.
 var errAddressChanged = errors.New("this machine's address has changed")
@@ -94,6 +99,18 @@ func (mem *member) updateAddress(ctx context.Context) {
 	case mem.addressErr == nil && was != nil:
 		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the address of this node is back", addr)
 		mem.addressIsBackLocked()
+	}
+}
+
+// followAddress keeps the address of a worker current, until changed is closed or ctx ends.
+func (mem *member) followAddress(ctx context.Context, changed <-chan struct{}) {
+	for interrupted := false; !interrupted; {
+		mem.updateAddress(ctx)
+		interval := workerAddressCheckInterval
+		if mem.snapshot().addressErr != nil {
+			interval = addressCheckInterval
+		}
+		interrupted = mem.pause(ctx, interval, changed)
 	}
 }
 

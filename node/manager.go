@@ -129,9 +129,7 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 		return mem.witness(ctx, v, w)
 	}
 	mem.setFault(nil) // of a promotion that was withdrawn
-	for !mem.pause(ctx, addressCheckInterval, v.changed) {
-		mem.updateAddress(ctx)
-	}
+	mem.followAddress(ctx, v.changed)
 	return nil
 }
 
