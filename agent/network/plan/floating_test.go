@@ -70,17 +70,20 @@ func TestWhereAHostPortLeadsAtAFloatingAddress(t *testing.T) {
 		node          uint32
 		address, want string
 	}{
-		"to the own task of the first node":               {func(*edge) {}, 1, publicAddress, "10.0.1.11"},
-		"to the own task of the second node":              {func(*edge) {}, 2, publicAddress, "10.0.1.12"},
-		"past an own task that is not ready":              {func(e *edge) { e.proxy[0].Ready = false }, 1, publicAddress, "10.0.1.12"},
-		"past an own task that stops":                     {func(e *edge) { e.proxy[0].Stopping = true }, 1, publicAddress, "10.0.1.12"},
-		"from a node without a task":                      {func(e *edge) { e.proxy[0].Ready = false }, 4, publicAddress, "10.0.1.12"},
-		"past a node without a link":                      {func(e *edge) { delete(e.Hosts, 2) }, 4, publicAddress, "10.0.1.11"},
-		"past the own task of an internal service":        {func(e *edge) { e.proxy[1].Ready = false }, 3, publicAddress, "10.0.1.11"},
-		"to the service of the other address":             {func(*edge) {}, 1, otherAddress, "10.0.1.13"},
-		"nowhere without a ready task":                    {func(e *edge) { e.proxy[0].Ready, e.proxy[1].Ready = false, false }, 3, publicAddress, "refused"},
-		"not to an internal task that remains":            {func(e *edge) { e.Tasks = e.Tasks[2:] }, 3, publicAddress, "refused"},
-		"to a candidate's own task that is not forwarded": {func(e *edge) { e.Floating[publicAddress] = []uint32{3} }, 3, publicAddress, "10.0.1.13"},
+		"to the own task of the first node":        {func(*edge) {}, 1, publicAddress, "10.0.1.11"},
+		"to the own task of the second node":       {func(*edge) {}, 2, publicAddress, "10.0.1.12"},
+		"past an own task that is not ready":       {func(e *edge) { e.proxy[0].Ready = false }, 1, publicAddress, "10.0.1.12"},
+		"past an own task that stops":              {func(e *edge) { e.proxy[0].Stopping = true }, 1, publicAddress, "10.0.1.12"},
+		"from a node without a task":               {func(e *edge) { e.proxy[0].Ready = false }, 4, publicAddress, "10.0.1.12"},
+		"past a node without a link":               {func(e *edge) { delete(e.Hosts, 2) }, 4, publicAddress, "10.0.1.11"},
+		"past the own task of an internal service": {func(e *edge) { e.proxy[1].Ready = false }, 3, publicAddress, "10.0.1.11"},
+		"to the service of the other address":      {func(*edge) {}, 1, otherAddress, "10.0.1.13"},
+		"nowhere without a ready task":             {func(e *edge) { e.proxy[0].Ready, e.proxy[1].Ready = false, false }, 3, publicAddress, "refused"},
+		"not to an internal task that remains":     {func(e *edge) { e.Tasks = e.Tasks[2:] }, 3, publicAddress, "refused"},
+		"past an internal task on a new candidate": {func(e *edge) { e.Floating[publicAddress], e.proxy[1].Ready = []uint32{3}, false }, 3, publicAddress, "10.0.1.11"},
+		"to a candidate's own port that is not forwarded": {func(e *edge) {
+			e.Floating[publicAddress], e.Tasks = []uint32{3}, e.Tasks[2:]
+		}, 3, publicAddress, "as the node"},
 		"to the node's port if the managers are older": {func(e *edge) {
 			for _, t := range e.Tasks {
 				t.FloatingPorts = nil

@@ -42,9 +42,9 @@ func (s *State) FloatingPorts() map[FloatingPort][]FloatingBackend {
 			}
 		}
 	}
-	for x, t := range s.Grouped() {
-		if s.IsLocal(*t) && len(t.Attachments) > 0 {
-			s.addOwnHostPorts(all, x, t)
+	for _, t := range s.Grouped() {
+		if s.IsLocal(*t) {
+			s.closeOwnHostPorts(all, t)
 		}
 	}
 	for _, svc := range s.Services.All() {
@@ -57,21 +57,17 @@ func (s *State) FloatingPorts() map[FloatingPort][]FloatingBackend {
 	return all
 }
 
-// addOwnHostPorts adds the host ports of a task of this node to which other nodes send no connections. A candidate serves them
-// itself. On any other node they are closed at the floating address, so the clients there do not reach an internal service by mistake.
-func (s *State) addOwnHostPorts(all map[FloatingPort][]FloatingBackend, x id.ID, t *Task) {
-	for address, rank := range s.Floating {
-		served, decided := t.FloatingPorts[address]
+// closeOwnHostPorts keeps the clients of a floating address from reaching an internal service on this node by mistake. A candidate
+// leaves the ports open, because the holder's own task answers at a port that the address does not forward.
+func (s *State) closeOwnHostPorts(all map[FloatingPort][]FloatingBackend, t *Task) {
+	for address := range t.FloatingPorts {
+		if rank, serves := s.Floating[address]; !serves || rank > 0 {
+			continue
+		}
 		for _, p := range t.HostPorts {
-			at := FloatingPort{address, p.NodePort}
-			backends, exists := all[at]
-			if slices.Contains(served, p) || !decided && !exists {
-				continue
+			if at := (FloatingPort{address, p.NodePort}); all[at] == nil {
+				all[at] = []FloatingBackend{}
 			}
-			if rank > 0 || !decided {
-				backends = append(backends, FloatingBackend{x, t, netip.AddrPortFrom(t.Attachments[s.MainAttachment(*t)].Address, p.Target)})
-			}
-			all[at] = backends
 		}
 	}
 }
