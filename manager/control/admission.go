@@ -257,7 +257,8 @@ func (a *admission) warn() error {
 	}
 	if a.svc.GetTarget() != a.old.GetTarget() {
 		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
-			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target))
+			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target),
+			contestedPortWarnings(a.tx, a.svc))
 	}
 	return nil
 }

@@ -76,6 +76,11 @@ func (r requirements) placeObstacle(n *modelv1.Node) string {
 	case floatingspec.IsOwn(n, r.address):
 		return "own address"
 	}
+	return r.constraintObstacle(n)
+}
+
+// constraintObstacle returns the constraint of the address that excludes a node, or "".
+func (r requirements) constraintObstacle(n *modelv1.Node) string {
 	for _, c := range r.constraints {
 		if !schedule.Satisfies(n, c) {
 			return "excluded by " + c.String()

@@ -15,13 +15,14 @@ import (
 // HostPorts decides which ports with mode=host one floating address forwards to the tasks of other nodes.
 //
 // Invariants: the address forwards a port only to tasks that their constraints would let answer there anyway, and to at most one
-// service. The decision does not depend on tasks or on the health of nodes, so a failure never gives a port to another service.
+// service. The decision does not depend on tasks or on the state of nodes. A node that loses its subnet can close a port, but cannot
+// open one or give it to another service.
 type HostPorts struct {
-	snap        *store.Snapshot
-	unannounced bool
-	// entries contains the nodes at which the clients of the address can arrive, and others the remaining ones.
-	entries, others []schedule.Node
-	// contenders contains the services that publish a port and may run on an entry. The value is true if they run nowhere else.
+	snap *store.Snapshot
+	// holders contains the nodes that may hold the address.
+	holders []schedule.Node
+	// contenders contains the services that publish a port, and may run on a node that satisfies the constraints of the address. The
+	// subnets of that node do not count, because a node does not report the subnet of a link without a carrier.
 	contenders map[portspec.Port]map[id.ID]bool
 }
 
@@ -34,79 +35,80 @@ const (
 	Forwarded Reach = iota
 	// Internal tasks have constraints that allow no node which may hold the address.
 	Internal
-	// OnlyLocal tasks answer only the connections that arrive at their own node. The address is unannounced, and their constraints exclude
-	// a node. The network may route the address only to the excluded nodes, so the tasks can be internal.
-	OnlyLocal
 	// HostNetwork tasks are processes of their host, which a floating address does not serve.
 	HostNetwork
 )
 
-// HostPortsOf returns the decision for an address.
+// HostPortsOf returns the decision for an address. No node holds an unannounced address, so such an address does not forward any port.
 func HostPortsOf(snap *store.Snapshot, a *modelv1.FloatingAddress) *HostPorts {
-	h := &HostPorts{snap: snap, unannounced: a.GetUnannounced(), contenders: map[portspec.Port]map[id.ID]bool{}}
+	h := &HostPorts{snap: snap, contenders: map[portspec.Port]map[id.ID]bool{}}
+	if a.GetUnannounced() {
+		return h
+	}
 	required := requirementsOf(a)
+	var matching []schedule.Node
 	for n := range snap.Nodes() {
-		switch {
-		case membershipObstacle(n) != "":
-		case h.unannounced || required.placeObstacle(n) == "":
-			h.entries = append(h.entries, schedule.NodeOf(n))
-		default:
-			h.others = append(h.others, schedule.NodeOf(n))
+		if membershipObstacle(n) != "" || required.constraintObstacle(n) != "" {
+			continue
+		}
+		matching = append(matching, schedule.NodeOf(n))
+		if required.placeObstacle(n) == "" {
+			h.holders = append(h.holders, schedule.NodeOf(n))
 		}
 	}
 	for svc := range snap.Services() {
 		if x, err := id.FromBytes(svc.GetId()); err == nil && !svc.GetRemoving() {
-			h.addContender(x, snap.Revision(x, svc.GetCurrent()))
-			h.addContender(x, snap.Revision(x, svc.GetTarget()))
+			h.addContender(x, snap.Revision(x, svc.GetCurrent()), matching)
+			h.addContender(x, snap.Revision(x, svc.GetTarget()), matching)
 		}
 	}
 	return h
 }
 
-func (h *HostPorts) addContender(service id.ID, r *modelv1.Revision) {
+func (h *HostPorts) addContender(service id.ID, r *modelv1.Revision, nodes []schedule.Node) {
 	ports := r.GetTemplate().GetHostPorts()
-	if len(ports) == 0 {
+	if len(ports) == 0 || h.reachOn(nodes, service, r) != Forwarded {
 		return
 	}
-	if reach := h.Reach(service, r); reach == Internal || reach == HostNetwork {
-		return
-	}
-	onlyOnEntries := !slices.ContainsFunc(h.others, h.allowedBy(service, r))
 	for _, p := range ports {
 		port := portspec.Of(p)
 		if h.contenders[port] == nil {
 			h.contenders[port] = map[id.ID]bool{}
 		}
-		was, known := h.contenders[port][service]
-		h.contenders[port][service] = onlyOnEntries && (was || !known)
+		h.contenders[port][service] = true
 	}
-}
-
-// allowedBy returns a function that reports whether a node satisfies the constraints of a revision and of its team.
-func (h *HostPorts) allowedBy(service id.ID, r *modelv1.Revision) func(schedule.Node) bool {
-	g, err := schedule.GroupOf(service, r, h.snap.TeamOfService(service))
-	return func(n schedule.Node) bool { return err == nil && g.ViolatedConstraint(&n) == "" }
 }
 
 // Reach returns whether the tasks of a revision can answer at the address.
 func (h *HostPorts) Reach(service id.ID, r *modelv1.Revision) Reach {
-	allows := h.allowedBy(service, r)
-	switch {
-	case len(r.GetTemplate().GetNetworks()) == 0:
+	return h.reachOn(h.holders, service, r)
+}
+
+// reachOn is like Reach, as if the given nodes were those that may hold the address. The constraints of the service's team count too.
+func (h *HostPorts) reachOn(nodes []schedule.Node, service id.ID, r *modelv1.Revision) Reach {
+	if len(r.GetTemplate().GetNetworks()) == 0 {
 		return HostNetwork
-	case !slices.ContainsFunc(h.entries, allows):
+	}
+	g, err := schedule.GroupOf(service, r, h.snap.TeamOfService(service))
+	if err != nil || !slices.ContainsFunc(nodes, func(n schedule.Node) bool { return g.ViolatedConstraint(&n) == "" }) {
 		return Internal
-	case h.unannounced && slices.ContainsFunc(h.entries, func(n schedule.Node) bool { return !allows(n) }):
-		return OnlyLocal
 	}
 	return Forwarded
 }
 
-// Rivals returns the other services that keep the address from forwarding a port to a service, in the order of their ids. A service
-// that runs only on possible holders has priority over those that can also run elsewhere. Among equals, none gets the port.
+// Rivals returns the other services that keep the address from forwarding a port to a service, in the order of their ids.
 func (h *HostPorts) Rivals(service id.ID, port portspec.Port) []id.ID {
-	all := h.contenders[port]
-	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(all), id.Compare), func(x id.ID) bool { return x == service || all[service] && !all[x] })
+	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(h.contenders[port]), id.Compare), func(x id.ID) bool { return x == service })
+}
+
+// Contested returns the ports for which a service has a rival, in no order.
+func (h *HostPorts) Contested(service id.ID) (ports []portspec.Port) {
+	for port, services := range h.contenders {
+		if services[service] && len(services) > 1 {
+			ports = append(ports, port)
+		}
+	}
+	return ports
 }
 
 // Forwarded returns the host ports of a revision that the address forwards to its tasks.
@@ -115,11 +117,7 @@ func (h *HostPorts) Forwarded(service id.ID, r *modelv1.Revision) []*modelv1.Pub
 	if len(all) == 0 || h.Reach(service, r) != Forwarded {
 		return nil
 	}
-	ports := slices.DeleteFunc(slices.Clone(all), func(p *modelv1.PublishedPort) bool { return len(h.Rivals(service, portspec.Of(p))) > 0 })
-	if h.unannounced && len(ports) < len(all) { // without candidates, no node would serve the other ports of a task that has a decision
-		return nil
-	}
-	return ports
+	return slices.DeleteFunc(slices.Clone(all), func(p *modelv1.PublishedPort) bool { return len(h.Rivals(service, portspec.Of(p))) > 0 })
 }
 
 // Forwards reports whether a node takes part in the forwarding of host ports. An older agent neither sends such connections nor

@@ -5,12 +5,16 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/floating"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -24,6 +28,13 @@ func (w world) publish(name string, constraints ...string) id.ID {
 		req.Template.Networks = []*modelv1.NetworkMembership{{Network: w.Network("net-" + name).Bytes()}}
 	}
 	return w.PutService(req)
+}
+
+// putTeam stores a team that owns the service with the same name.
+func (w world) putTeam(name string, constraints ...string) {
+	team, spec := id.New().Bytes(), &modelv1.TeamSpec{Name: name, Stacks: []string{name}, Constraints: constraints}
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: &modelv1.Team{Id: team, Spec: spec}}},
+		&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimTeamStack, Key: name, Owner: team}}})
 }
 
 // describe changes what node n reports.
@@ -43,20 +54,19 @@ func TestAnAddressForwardsAHostPortOnlyToAServiceThatMayRunOnAHolder(t *testing.
 		services services
 		want     string
 	}{
-		"without constraints":                        {"", services{"a": nil}, "a"},
-		"on a holder":                                {onFirst, services{"a": {first}}, "a"},
-		"on a holder or elsewhere":                   {onFirst, services{"a": nil}, "a"},
-		"only on other nodes":                        {onFirst, services{"a": {notFirst}}, ""},
-		"only in another subnet":                     {"", services{"a": {otherLAN}}, ""},
-		"on no node":                                 {"", services{"a": {first, second}}, ""},
-		"in the network of the hosts":                {"", services{"hostnet": nil}, ""},
-		"beside an internal service":                 {onFirst, services{"a": nil, "b": {notFirst}}, "a"},
-		"beside one that can also run elsewhere":     {onFirst, services{"a": nil, "b": {first}}, "b"},
-		"beside an equal one":                        {"", services{"a": {first}, "b": {second}}, ""},
-		"beside another one without constraints":     {onFirst, services{"a": nil, "b": nil}, ""},
-		"unannounced, on every node":                 {unannounced, services{"a": nil}, "a"},
-		"unannounced, on some nodes":                 {unannounced, services{"a": {notFirst}}, ""},
-		"unannounced, beside one that is restricted": {unannounced, services{"a": nil, "b": {first}}, ""},
+		"without constraints":                    {"", services{"a": nil}, "a"},
+		"on a holder":                            {onFirst, services{"a": {first}}, "a"},
+		"on a holder or elsewhere":               {onFirst, services{"a": nil}, "a"},
+		"only on other nodes":                    {onFirst, services{"a": {notFirst}}, ""},
+		"only in another subnet":                 {"", services{"a": {otherLAN}}, ""},
+		"on no node":                             {"", services{"a": {first, second}}, ""},
+		"in the network of the hosts":            {"", services{"hostnet": nil}, ""},
+		"beside an internal service":             {onFirst, services{"a": nil, "b": {notFirst}}, "a"},
+		"beside one that runs only on a holder":  {onFirst, services{"a": nil, "b": {first}}, ""},
+		"beside one on another holder":           {"", services{"a": {first}, "b": {second}}, ""},
+		"beside another one without constraints": {onFirst, services{"a": nil, "b": nil}, ""},
+		"beside one whose node lacks the subnet": {"", services{"a": {first}, "b": {otherLAN}}, ""},
+		"unannounced":                            {unannounced, services{"a": nil}, ""},
 	} {
 		w := newWorld(t)
 		w.Node(3, modelv1.Role_ROLE_WORKER)
@@ -80,6 +90,67 @@ func TestAnAddressForwardsAHostPortOnlyToAServiceThatMayRunOnAHolder(t *testing.
 	}
 }
 
+func TestTheConstraintsOfATeamKeepAHostPortInternal(t *testing.T) {
+	for constraint, want := range map[string]floating.Reach{"node.hostname==dev01": floating.Forwarded, "node.hostname==dev02": floating.Internal} {
+		w := newWorld(t)
+		x := w.publish("shop")
+		w.putTeam("shop", constraint)
+		a := &modelv1.FloatingAddress{Address: address, Constraints: []string{"node.hostname==dev01"}}
+		if got := floating.HostPortsOf(w.Snapshot(), a).Reach(x, w.Snapshot().Revision(x, 1)); got != want {
+			t.Errorf("with %s: got the reach %d, want %d", constraint, got, want)
+		}
+	}
+}
+
+func TestATeamLearnsOfAForeignRivalButNotOfItsName(t *testing.T) {
+	w := newWorld(t)
+	w.must(w.add(address))
+	w.publish("shop")
+	w.publish("bank")
+	w.putTeam("shop")
+	server, err := w.ForTeams(w.Ctx(), []string{"shop"}, false)
+	w.must(err)
+	resp, err := server.(controlv1.ControlServer).Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: address})
+	w.must(err)
+	if got := fmt.Sprint(resp); !strings.Contains(got, "the same port: a service outside your teams") || strings.Contains(got, "bank") {
+		t.Errorf("got %s, want the conflict without the name of the rival", got)
+	}
+}
+
+func TestOnlyTheChangeThatCreatesARivalGetsAWarning(t *testing.T) {
+	w := newWorld(t)
+	w.answerProbes(map[byte]string{1: ""})
+	w.must(w.add(address + ",constraint=node.hostname==dev01"))
+	w.publish("proxy")
+	req := swarmtest.Web()
+	req.Template.HostPorts = []*modelv1.PublishedPort{{Published: 80, Target: 80}}
+	req.Template.Networks = []*modelv1.NetworkMembership{{Network: w.Network("web").Bytes()}}
+	want := func(when string, warnings []string, err error, want bool) {
+		t.Helper()
+		w.must(err)
+		if got := strings.Join(warnings, "\n"); strings.Contains(got, address+" does not forward that port") != want {
+			t.Errorf("%s: got %q, want a warning: %t", when, got, want)
+		}
+	}
+	created, err := w.CreateService(w.Ctx(), req)
+	want("at the creation", created.GetWarnings(), err, true)
+	for _, step := range []struct {
+		constraint string
+		warns      bool
+	}{{"node.hostname==dev01", false}, {"node.hostname==dev02", false}, {"node.hostname!=dev02", true}} {
+		v := w.View("web")
+		template := proto.CloneOf(v.GetTemplate())
+		template.Placement = &modelv1.Placement{Constraints: []string{step.constraint}}
+		updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
+			RequestId: swarmtest.NewRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: template,
+		})
+		want("with "+step.constraint, updated.GetWarnings(), err, step.warns)
+		svc := proto.CloneOf(w.View("web").GetService())
+		svc.Current, svc.Update, svc.Meta = svc.GetTarget(), nil, nil // the update completes
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
+	}
+}
+
 func TestExplainTellsWhatAnAddressDoesWithHostPorts(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.add(address))
@@ -90,9 +161,12 @@ func TestExplainTellsWhatAnAddressDoesWithHostPorts(t *testing.T) {
 	w.wantExplanation(address, "port 80 of service admin is closed\n  the constraints of the service do not allow")
 	w.wantExplanation(address, "port 80 of service hostnet is closed\n  the service uses the network of the hosts")
 	w.wantExplanation(address, "port 80 of service proxy is refused, because the service has no running task")
+	const opens = "port 80 of service proxy is not forwarded yet, but will be served at feature level 6"
+	w.wantExplanation(address, opens)
 	w.Task(20, proxy, 1, 2, taskstate.Running)
 	const stranded = "port 80 of service proxy is refused, because the holder dev01 has no running task\n  forwarding needs feature level 6"
 	w.wantExplanation(address, stranded)
+	w.wantExplanation(address, opens)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 	w.describe(1, featurelevel.Sixth, "192.0.2.0/24", address)
 	w.wantExplanation(proxy.String(), stranded) // the node of the task is older
@@ -101,8 +175,17 @@ func TestExplainTellsWhatAnAddressDoesWithHostPorts(t *testing.T) {
 	if got := w.FormatAnswer(proxy.String()); strings.Contains(got, "port 80") {
 		t.Errorf("got %q, want no finding about a port that works", got)
 	}
-	w.publish("rival", "node.hostname==dev01")
+	rival := w.publish("rival", "node.hostname==dev01")
+	const conflict = "\n  these services publish the same port: rival\n"
 	for _, ref := range []string{address, proxy.String()} {
-		w.wantExplanation(ref, "port 80 of service proxy is not forwarded to other nodes\n  these services publish the same port: rival\n")
+		w.wantExplanation(ref, "port 80 of service proxy is refused, because the holder dev01 has no running task"+conflict)
+	}
+	w.Task(21, rival, 1, 1, taskstate.Running)
+	for _, ref := range []string{address, proxy.String()} {
+		w.wantExplanation(ref, "port 80 of service proxy is not forwarded to other nodes"+conflict)
+	}
+	w.must(w.add(address + ",announce=false"))
+	if got := w.FormatAnswer(address); strings.Contains(got, "port 80") {
+		t.Errorf("got %q, want no finding about a port at an unannounced address", got)
 	}
 }

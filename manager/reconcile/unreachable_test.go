@@ -60,7 +60,9 @@ func TestAHostPortNeedsOtherNodesIfAFloatingAddressForwardsIt(t *testing.T) {
 			tc.t.Error("the task needs other nodes without a floating address")
 		}
 		cluster := proto.CloneOf(tc.store.Snapshot().Cluster())
-		cluster.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "192.0.2.10", Unannounced: true}}
+		cluster.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "192.0.2.10"}}
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
+			Node: nodeID(1).Bytes(), Description: &modelv1.NodeDescription{Subnets: []string{"192.0.2.0/24"}}}}})
 		tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
 		if tc.store.Snapshot().FeatureLevel() < featurelevel.Sixth {
 			tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})

@@ -1,12 +1,15 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase/floatingport"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -30,7 +33,7 @@ type hostPortReport struct {
 
 // hostPortsAt adds what an address does with the host ports of all services.
 func (e *explainer) hostPortsAt(a *modelv1.FloatingAddress) {
-	decision := floating.HostPortsOf(e.snap, a)
+	decision := floating.HostPortsOf(e.snap.Whole(), a)
 	for svc := range e.snap.Services() {
 		if !svc.GetRemoving() {
 			hostPortReport{explainer: e, address: a, decision: decision, service: svc}.addAll()
@@ -41,17 +44,20 @@ func (e *explainer) hostPortsAt(a *modelv1.FloatingAddress) {
 // unforwardedPorts adds the host ports of a service that a floating address should forward, but does not.
 func (e *explainer) unforwardedPorts(svc *modelv1.Service) {
 	for _, a := range e.snap.Cluster().GetFloatingAddresses() {
-		hostPortReport{explainer: e, address: a, decision: floating.HostPortsOf(e.snap, a), service: svc, onlyFaults: true}.addAll()
+		hostPortReport{explainer: e, address: a, decision: floating.HostPortsOf(e.snap.Whole(), a), service: svc, onlyFaults: true}.addAll()
 	}
 }
 
 // addAll explains the revisions that have running tasks, or else the target revision.
 func (r hostPortReport) addAll() {
+	if r.address.GetUnannounced() { // it is like any other address of a node
+		return
+	}
 	x := idOf(r.service.GetId())
 	var running []*store.Task
 	var revisions []uint64
 	for t := range r.snap.TasksByService(x) {
-		if t.Desired == taskstate.Running && t.Observed == taskstate.Running {
+		if isRunning(t) {
 			running, revisions = append(running, t), append(revisions, t.Revision)
 		}
 	}
@@ -66,6 +72,10 @@ func (r hostPortReport) addAll() {
 	}
 }
 
+func isRunning(t *store.Task) bool {
+	return t.Desired == taskstate.Running && t.Observed == taskstate.Running
+}
+
 func (r hostPortReport) addRevision(revision *modelv1.Revision, running []*store.Task) {
 	x, ports := idOf(r.service.GetId()), revision.GetTemplate().GetHostPorts()
 	inspect := "ctl service inspect --pretty " + r.service.GetSpec().GetName()
@@ -74,13 +84,10 @@ func (r hostPortReport) addRevision(revision *modelv1.Revision, running []*store
 		r.note(rankNoted, ports, "closed", inspect, "the service uses the network of the hosts, and a floating address does not serve processes of a host")
 	case floating.Internal:
 		r.note(rankNoted, ports, "closed", inspect, "the constraints of the service do not allow any node that may hold the address")
-	case floating.OnlyLocal:
-		r.note(rankNoted, ports, "served only by the nodes that run a task", inspect, "the address has announce=false, and the constraints of the service exclude a node")
 	case floating.Forwarded:
 		forwarded := r.decision.Forwarded(x, revision)
 		if rest := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return slices.Contains(forwarded, p) }); len(rest) > 0 {
-			r.report(rankDegraded, rest, "not forwarded to other nodes", inspect, "these services publish the same port: "+r.rivals(rest),
-				"choose another port, or add a constraint that keeps the other services from the nodes that may hold the address")
+			r.addContested(rest, running, inspect)
 		}
 		if len(forwarded) > 0 {
 			r.addForwarded(forwarded, running)
@@ -88,9 +95,45 @@ func (r hostPortReport) addRevision(revision *modelv1.Revision, running []*store
 	}
 }
 
+// addContested adds the ports that have a rival, at which only a task on the holder answers.
+func (r hostPortReport) addContested(ports []*modelv1.PublishedPort, running []*store.Task, command string) {
+	evidence := []string{
+		"these services publish the same port: " + r.rivals(ports),
+		"choose another port, or give the address and the other services constraints that have no node in common",
+	}
+	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
+		refused := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return r.runsTaskWithPort(holder, p) })
+		if len(refused) > 0 && len(running) > 0 { // a service without tasks does not lose any client by the conflict
+			r.report(rankFailing, refused, floatingport.Refused(display.NodeName(holder)), command, evidence...)
+			ports = slices.DeleteFunc(ports, func(p *modelv1.PublishedPort) bool { return slices.Contains(refused, p) })
+		}
+	}
+	if len(ports) > 0 {
+		r.report(rankDegraded, ports, "not forwarded to other nodes", command, evidence...)
+	}
+}
+
+// runsTaskWithPort reports whether a node has a running task of any service with a host port.
+func (r hostPortReport) runsTaskWithPort(n *modelv1.Node, port *modelv1.PublishedPort) bool {
+	isPort := func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == portspec.Of(port) }
+	whole := r.snap.Whole()
+	for t := range whole.TasksByNode(idOf(n.GetId())) {
+		template := whole.Revision(t.Service, t.Revision).GetTemplate()
+		if isRunning(t) && len(template.GetNetworks()) > 0 && slices.ContainsFunc(template.GetHostPorts(), isPort) {
+			return true
+		}
+	}
+	return false
+}
+
 // addForwarded adds whether the clients of ports reach a task.
 func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, running []*store.Task) {
 	service := r.service.GetSpec().GetName()
+	belowLevel := r.snap.FeatureLevel() < featurelevel.Sixth
+	if belowLevel {
+		r.note(rankNoted, ports, "not forwarded yet, but will be served at feature level 6", "ctl service inspect --pretty "+service,
+			"to keep the service internal, give the address and the service constraints that have no node in common")
+	}
 	if len(running) == 0 {
 		r.note(rankDegraded, ports, "refused, because the service has no running task", "ctl explain "+service)
 		return
@@ -104,13 +147,13 @@ func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, running []*
 		}
 		forwards = false
 		if !slices.ContainsFunc(running, func(t *store.Task) bool { return t.Node == idOf(holder.GetId()) }) {
-			r.report(rankFailing, ports, "refused, because the holder "+display.NodeName(holder)+" has no running task", "ctl info", needs)
+			r.report(rankFailing, ports, floatingport.Refused(display.NodeName(holder)), "ctl info", needs)
 			return
 		}
 	}
 	if forwards {
 		r.note(rankNoted, ports, "served, also through nodes without a task", "ctl service ps "+service)
-	} else {
+	} else if !belowLevel {
 		r.note(rankNoted, ports, "served only by the nodes that run a task", "ctl info", needs)
 	}
 }
@@ -123,7 +166,7 @@ func (r hostPortReport) rivals(ports []*modelv1.PublishedPort) string {
 	}
 	names := make([]string, len(all))
 	for i, x := range all {
-		names[i] = r.snap.Service(x).GetSpec().GetName()
+		names[i] = cmp.Or(r.snap.Service(x).GetSpec().GetName(), "a service outside your teams")
 	}
 	slices.Sort(names)
 	return strings.Join(slices.Compact(names), ", ")

@@ -22,14 +22,18 @@ func (p floatingPorts) equal(other floatingPorts) bool {
 	})
 }
 
-// floatingPortsOf returns the values for the services with host ports. An announced address also gets an element without ports,
-// which closes the ports on the nodes that are not candidates.
+// floatingPortsOf returns the values for the services with host ports. Each announced address has an element, also if it does not
+// forward any port. That empty element tells the task's node to close the ports at the address unless the node is a candidate.
+// Without an element, the node treats the address like one of its own.
 func floatingPortsOf(snap *store.Snapshot) map[id.ID]floatingPorts {
 	if snap.FeatureLevel() < featurelevel.Sixth {
 		return nil
 	}
 	all := map[id.ID]floatingPorts{}
 	for _, a := range snap.Cluster().GetFloatingAddresses() {
+		if a.GetUnannounced() {
+			continue
+		}
 		decision := floating.HostPortsOf(snap, a)
 		for r := range snap.AllRevisions() {
 			if len(r.GetTemplate().GetHostPorts()) == 0 {
@@ -37,9 +41,6 @@ func floatingPortsOf(snap *store.Snapshot) map[id.ID]floatingPorts {
 			}
 			service, _ := id.FromBytes(r.GetService()) // the store has checked it
 			ports := decision.Forwarded(service, r)
-			if len(ports) == 0 && a.GetUnannounced() {
-				continue
-			}
 			if all[service] == nil {
 				all[service] = floatingPorts{}
 			}

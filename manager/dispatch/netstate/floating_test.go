@@ -124,6 +124,8 @@ func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) 
 	c.Must(clustertest.PutService(50, "service0", 2), next)
 	want("during an update to an internal node", other, 100, forwarded)
 	want("for the task on the internal node", other, 101, "no task")
+	setAddresses(&modelv1.FloatingAddress{Address: "10.9.0.8", Unannounced: true})
+	want("with an unannounced address", own, 100, "[]")
 	setAddresses()
 	want("without addresses", own, 100, "[]")
 }
