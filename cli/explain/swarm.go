@@ -65,6 +65,9 @@ func printSwarm(s *iostreams.Streams, format string, swarm *state.Swarm, disk []
 			resp.Findings = append(resp.Findings, &controlv1.Finding{Cause: f.Sentence(), Evidence: f.Notes(), Command: f.Command})
 		}
 	}
+	for _, refused := range swarm.RefusedPorts {
+		resp.Findings = append(resp.Findings, refused.Findings...)
+	}
 	for _, s := range swarm.Troubled() {
 		resp.Findings = append(resp.Findings, s.Findings...)
 	}

@@ -245,12 +245,13 @@ func (s *session) markOutdated(e Event) {
 // keepFindings asks at once when a service gets into trouble, and then at a slow pace.
 func (s *session) keepFindings(ctx context.Context, api controlv1.ControlClient) {
 	for shortest := time.Duration(0); pause(ctx, shortest, explainPause, s.troubleChanged); {
-		findings := readFindings(ctx, api, newSwarm(s.snapshot()))
+		swarm := newSwarm(s.snapshot())
+		findings := readFindings(ctx, api, swarm)
 		if ctx.Err() != nil {
 			return
 		}
 		s.update(func(f *facts) { f.findings = findings })
-		if shortest = nodesPause; len(findings) > 0 {
+		if shortest = nodesPause; len(swarm.Troubled()) > 0 {
 			shortest = explainPause
 		}
 	}

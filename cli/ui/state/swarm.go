@@ -55,6 +55,7 @@ type Swarm struct {
 	RootRotation *controlv1.RotationView
 	// FloatingAddresses are those of the settings. The nodes report which of them they hold.
 	FloatingAddresses []*modelv1.FloatingAddress
+	RefusedPorts      []RefusedPorts
 
 	// Nodes, Services and Stacks are sorted by name.
 	Nodes    []*Node
@@ -107,7 +108,7 @@ type facts struct {
 	hostUsage    map[string]*HostUsage            // by node id
 	usage        map[string]Usage                 // by task id
 	pulls        map[string]*modelv1.PullProgress // by task id
-	findings     map[string][]*controlv1.Finding  // by service id
+	findings     map[string][]*controlv1.Finding  // by service id or floating address
 }
 
 // now returns the log time of the last answer.
@@ -124,6 +125,7 @@ func newSwarm(f *facts) *Swarm {
 	s.addNodes(f)
 	s.addServices(f)
 	s.addStacks()
+	s.addRefusedPorts(f)
 	return s
 }
 

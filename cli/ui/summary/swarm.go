@@ -48,7 +48,17 @@ type Lines struct {
 
 // Swarm returns the first two lines about a swarm.
 func Swarm(s *state.Swarm) Lines {
-	return withRotation(withUnheldAddresses(withUnreachableTasks(withCriticalFault(worst(s), s), s), s), s)
+	l := withUnreachableTasks(withCriticalFault(worst(s), s), s)
+	return withRotation(withUnheldAddresses(withRefusedPorts(l, s), s), s)
+}
+
+// withRefusedPorts puts a port first at which a floating address refuses its clients.
+func withRefusedPorts(l Lines, s *state.Swarm) Lines {
+	if len(s.RefusedPorts) == 0 || s.Contact != state.Live {
+		return l
+	}
+	first := s.RefusedPorts[0]
+	return withAddressFirst(l, s, period(first.Findings[0].GetCause()), first.Address)
 }
 
 // withUnheldAddresses puts the floating addresses that lack a holder first. Without a leader, the reports of nodes are out of date.
@@ -63,12 +73,17 @@ func withUnheldAddresses(l Lines, s *state.Swarm) Lines {
 	}
 	names := Names(unheld, (*modelv1.FloatingAddress).GetAddress)
 	text := "No ready node holds the floating " + Verb(len(names), "address ", "addresses ") + List(names) + "."
+	return withAddressFirst(l, s, text, names[0])
+}
+
+// withAddressFirst makes a text about a floating address the first line.
+func withAddressFirst(l Lines, s *state.Swarm, text, address string) Lines {
 	rest := sentences(l.First, l.Second)
 	if l.Level == Fine {
 		l.Level, rest = Attention, nodeFaults(s)
 	}
 	l.Faulty = nil
-	l.First, l.Second = text, sentences("Run "+floatingspec.ExplainCommand(names[0])+".", rest)
+	l.First, l.Second = text, sentences("Run "+floatingspec.ExplainCommand(address)+".", rest)
 	return l
 }
 

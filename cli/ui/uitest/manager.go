@@ -151,7 +151,7 @@ func (m *Manager) ListVolumes(ctx context.Context, _ *controlv1.ListVolumesReque
 func (m *Manager) Explain(ctx context.Context, q *controlv1.ExplainRequest, _ ...grpc.CallOption) (*controlv1.ExplainResponse, error) {
 	return call(ctx, m, "Explain", func(s *Swarm) *controlv1.ExplainResponse {
 		for name, findings := range s.Findings {
-			if formatter.ID(ID(name)) == q.GetRef() {
+			if formatter.ID(ID(name)) == q.GetRef() || name == q.GetRef() {
 				return &controlv1.ExplainResponse{Findings: findings}
 			}
 		}

@@ -65,7 +65,7 @@ type Swarm struct {
 	NoSearch bool
 	// NodeEffects are the answer of PreviewNode.
 	NodeEffects []*controlv1.Effect
-	// Findings are the answers of Explain, by the name of the service or node.
+	// Findings are the answers of Explain, by the name of the service or node, or by the floating address.
 	Findings map[string][]*controlv1.Finding
 	// Managers contains the hosts, in the order in which a client knows them.
 	Managers []*Manager
