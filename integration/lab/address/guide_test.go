@@ -50,6 +50,10 @@ func TestTheCommandsOfTheGuideWork(t *testing.T) {
 	s.follow("If the provider routes")
 	s.Must(laptop, "ip route add 203.0.113.7 via "+s.Hosts[spare].Address().String())
 	s.Until(laptop, "curl -sm 5 http://203.0.113.7:8080/", "dev0")
+	s.Must(laptop, "curl -sm 5 http://203.0.113.7:8099/", spare)
+	s.Must(laptop, "ip route replace 203.0.113.7 via "+s.Hosts[worker].Address().String())
+	s.Until(laptop, "curl -sm 5 http://203.0.113.7:8080/", "dev0")
+	s.Must(laptop, "curl -sm 5 http://203.0.113.7:8099/; echo code $?", "code 7") // the drained node fails the probe
 
 	s.endDaemon(manager, syscall.SIGTERM)
 	s.Must(laptop, "curl -sm 5 http://dev01:8099/ http://dev03:8099/", manager, spare)
