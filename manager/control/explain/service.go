@@ -137,6 +137,7 @@ func (f *finding) concern(e *explainer, tasks []*store.Task) {
 
 // networks adds the faults of the container networks on the nodes of tasks, and the nodes that the tasks do not reach.
 func (e *explainer) networks(tasks []*store.Task) {
+	e.unreachableNodes(tasks)
 	e.lostNodes(tasks)
 	for _, node := range nodesWithNetworks(e.snap, tasks) {
 		e.network(node, withoutKeptPorts(e.faults[node]))

@@ -40,11 +40,32 @@ func (e *explainer) dataPathFault(n *modelv1.Node, t *store.Task) reason {
 	return reason{rank: rankFailing, command: f.Command, evidence: append([]string{f.Sentence()}, f.Notes()...)}
 }
 
-// lostNodes adds the nodes that cannot exchange packets with running tasks of one service, and have a reason to. Tasks on
+// unreachableNodes adds the unreachable nodes of tasks that do not run. The reason of such a task is a crash or a health check
+// that fails, which the fault of the node can cause.
+func (e *explainer) unreachableNodes(tasks []*store.Task) {
+	for n := range e.snap.Nodes() {
+		if !nodefault.IsUnreachable(n) {
+			continue
+		}
+		cutOff := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool {
+			isAffected := t.Node == idOf(n.GetId()) && e.isOnReadyNode(t) && reconcile.NeedsDataPath(e.snap, t)
+			return !isAffected || e.runsOnReadyNode(t)
+		})
+		if len(cutOff) == 0 {
+			continue
+		}
+		r := e.dataPathFault(n, cutOff[0])
+		text := fmt.Sprintf("%s: its node %s is not reachable from other nodes", display.TaskNames(e.snap, cutOff), display.NodeName(n))
+		e.add(r.rank, text, r.command, r.evidence...)
+		e.found[len(e.found)-1].concern(e, cutOff)
+	}
+}
+
+// lostNodes adds the nodes that cannot exchange packets with tasks of one service, and have a reason to. Tasks on
 // an unreachable node have their own finding.
 func (e *explainer) lostNodes(tasks []*store.Task) {
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool {
-		return !e.runsOnReadyNode(t) || nodefault.IsUnreachable(e.snap.Node(t.Node))
+		return !e.isOnReadyNode(t) || nodefault.IsUnreachable(e.snap.Node(t.Node))
 	})
 	for n := range e.snap.Nodes() {
 		if _, hasFault := nodefault.OfDataPath(nodefault.Input{Node: n}); !hasFault {
@@ -59,17 +80,34 @@ func (e *explainer) lostNodes(tasks []*store.Task) {
 			continue
 		}
 		r := e.dataPathFault(n, cutOff[0])
-		text := fmt.Sprintf("%s: it runs, but cannot exchange packets with node %s", display.TaskNames(e.snap, cutOff), display.NodeName(n))
+		subject := "it runs, but"
+		if slices.ContainsFunc(cutOff, func(t *store.Task) bool { return !e.runsOnReadyNode(t) }) {
+			subject = "it"
+		}
+		text := fmt.Sprintf("%s: %s cannot exchange packets with node %s", display.TaskNames(e.snap, cutOff), subject, display.NodeName(n))
 		e.add(r.rank, text, r.command, slices.Concat(e.places(cutOff), []string{effect}, r.evidence)...)
 		e.found[len(e.found)-1].concern(e, cutOff)
 	}
+}
+
+// isOnReadyNode reports whether t is on a ready node, and holds a replica or waits for a restart. A task in a crash loop
+// alternates between the two.
+func (e *explainer) isOnReadyNode(t *store.Task) bool {
+	if t.Node.IsZero() || t.Desired > taskstate.Running || !lookup.IsReady(e.snap.Node(t.Node)) {
+		return false
+	}
+	if t.HoldsReplica() {
+		return true
+	}
+	_, restarts := e.preview.Restart(t)
+	return restarts
 }
 
 func (e *explainer) runsOnReadyNode(t *store.Task) bool {
 	return t.HoldsReplica() && t.Observed == taskstate.Running && lookup.IsReady(e.snap.Node(t.Node))
 }
 
-// trafficFrom says why packets would go from node n to t, which runs on another node. It returns "" if none would.
+// trafficFrom says why packets would go from node n to t, which is on another node. It returns "" if none would.
 func (e *explainer) trafficFrom(n *modelv1.Node, t *store.Task) string {
 	if e.isPublishedEverywhere(t) {
 		return "the service publishes a port on " + display.NodeName(n) + " too"

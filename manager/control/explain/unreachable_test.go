@@ -22,19 +22,26 @@ import (
 // newNetworkWorld returns four nodes and the network front. In it, web runs on dev01 and db on dev02. change edits web.
 func newNetworkWorld(t *testing.T, change func(*controlv1.CreateServiceRequest)) *world {
 	t.Helper()
+	return newNetworkWorldWith(t, taskstate.Running, change)
+}
+
+// newNetworkWorldWith is newNetworkWorld with a state for the task of web.
+func newNetworkWorldWith(t *testing.T, stateOfWeb modelv1.TaskState, change func(*controlv1.CreateServiceRequest)) *world {
+	t.Helper()
 	w := newHandoverWorld(t, 4)
 	front := w.Network("front", "10.0.1.0/24")
 	for i, name := range []string{"web", "db"} {
-		n, req := byte(i+1), web()
+		n, req, state := byte(i+1), web(), taskstate.Running
 		req.Spec.Name, req.Template.Networks = name, []*modelv1.NetworkMembership{{Network: front.Bytes()}}
 		if name == "web" {
 			change(req)
+			state = stateOfWeb
 		}
 		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(10 + n).Bytes(), Service: w.PutService(req).Bytes(), Revision: 1, Slot: 1, Node: num(n).Bytes(), Desired: taskstate.Running,
 			Attachments: []*modelv1.Attachment{{Network: front.Bytes(), Address: []byte{10, 0, 1, 10 + n}}},
 		}}}, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
-			Task: num(10 + n).Bytes(), Node: num(n).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Running},
+			Task: num(10 + n).Bytes(), Node: num(n).Bytes(), Status: &modelv1.TaskStatus{State: state},
 		}}})
 	}
 	return w
@@ -82,6 +89,31 @@ func TestExplainNamesOnlyTheLostNodesThatConcernAService(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestExplainNamesAFaultOfTheDataPathAlsoForATaskThatDoesNotRun(t *testing.T) {
+	t.Parallel()
+	const lost = "web.1: it cannot exchange packets with node dev02"
+	unreachable := &modelv1.DataPathFault{Unreachable: true}
+	for name, tt := range map[string]struct {
+		fault func(*world)
+		want  string
+	}{
+		"a broken pair":           {func(w *world) { w.breakPair(1, 2) }, lost},
+		"the peer is unreachable": {func(w *world) { w.setDataPathFault(2, unreachable) }, lost},
+		"its node is unreachable": {func(w *world) { w.setDataPathFault(1, unreachable) }, "web.1: its node dev01 is not reachable from other nodes"},
+	} {
+		for state, symptom := range map[modelv1.TaskState]string{taskstate.Starting: "is not healthy yet", taskstate.Failed: "the next task starts in"} {
+			t.Run(name+", "+taskstate.Name(state), func(t *testing.T) {
+				t.Parallel()
+				w := newNetworkWorldWith(t, state, publishing())
+				tt.fault(w)
+				for _, ref := range []string{"web", "web.1"} {
+					w.wantAnswer(ref, tt.want, symptom, "next: ctl network check")
+				}
+			})
+		}
 	}
 }
 
@@ -138,7 +170,9 @@ func TestExplainNamesThePublishedTasksThatTheHolderOfAnAddressDoesNotReach(t *te
 			t.Fatal(err)
 		}
 		resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: address})
-		got := slices.DeleteFunc(resp.GetFindings(), func(f *controlv1.Finding) bool { return !strings.Contains(f.GetCause(), "its holder") && f.GetCause() != held })
+		got := slices.DeleteFunc(resp.GetFindings(), func(f *controlv1.Finding) bool {
+			return !strings.Contains(f.GetCause(), "its holder") && f.GetCause() != held
+		})
 		if err != nil || len(got) == 0 || got[0].GetCause() != tt.want {
 			t.Errorf("%s: got %v, %v; want first %q", name, got, err, tt.want)
 		}
