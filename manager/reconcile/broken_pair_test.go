@@ -81,6 +81,53 @@ func TestASuccessorDoesNotGoToABrokenPair(t *testing.T) {
 	}
 }
 
+func TestAReplacementStaysOnItsNodeIfAllNodesAreInBrokenPairs(t *testing.T) {
+	const stopFirst, startFirst = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
+	for name, tt := range map[string]struct {
+		nodes      []int
+		order      modelv1.UpdateOrder
+		maxPerNode uint64
+	}{
+		"stop-first":                        {[]int{0, 1}, stopFirst, 0},
+		"start-first":                       {[]int{0, 1}, startFirst, 0},
+		"stop-first with a limit per node":  {[]int{0, 1}, stopFirst, 1},
+		"start-first with a limit per node": {[]int{0, 1}, startFirst, 1},
+		"a general outage":                  {[]int{0, 1, 2}, stopFirst, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, len(tt.nodes), func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+				template := inNetworks(1)
+				template.Placement = &modelv1.Placement{MaxReplicasPerNode: tt.maxPerNode}
+				tc.network(1, "10.0.1.0/24")
+				tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+					t.Networks, t.Placement = template.GetNetworks(), template.GetPlacement()
+				})
+				f.settleFor(time.Minute)
+				for _, n := range tt.nodes[1:] {
+					tc.drainFor(n, time.Hour)
+				}
+				tc.createIn(2, 1, 0, 1)
+				f.settleFor(time.Minute)
+				for _, n := range tt.nodes[1:] {
+					tc.setAvailability(n, modelv1.Availability_AVAILABILITY_ACTIVE)
+				}
+				tc.breakPairs(tt.nodes...)
+				tc.wantTasks(1, "of the other service on the first node", tc.tasks(2, onNode(0, running)))
+
+				tc.edit(1, template, func(s *modelv1.Service) { s.Spec.Update.Order = tt.order })
+				f.settleFor(5 * time.Minute)
+				tc.wantTasks(2, "ever created", tc.tasks(1, anyTask))
+				tc.wantTasks(2, "ever on the first node", tc.tasks(1, onNode(0, anyTask)))
+				tc.wantTasks(1, "running", tc.tasks(1, running))
+
+				tc.drainFor(0, time.Hour)
+				f.settleFor(5 * time.Minute)
+				tc.wantTasks(1, "on another node after a drain", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Node != nodeID(0) }))
+			})
+		})
+	}
+}
+
 func TestBrokenPairsMoveNoRunningTask(t *testing.T) {
 	for name, nodes := range map[string][]int{"one pair": {0, 1}, "a general outage": {0, 1, 2}} {
 		t.Run(name, func(t *testing.T) {

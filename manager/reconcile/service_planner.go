@@ -305,8 +305,8 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
 	left, shortage := sp.startable(number, len(requests), o)
-	staying := sp.stayOutOfBrokenPairs(g, requests[:left])
-	out, placeAsLastResort := sp.scheduler().Place(g, left-len(staying)), sp.lastResort(g)
+	decided := sp.placeAroundBrokenPairs(g, requests[:left])
+	out, placeAsLastResort := sp.scheduler().Place(g, left-len(decided)), sp.lastResort(g)
 	places, chosen := make([]placement, len(requests)), out.Nodes
 	for i, r := range requests {
 		p := &places[i]
@@ -314,7 +314,7 @@ func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, reques
 			p.reason = shortage
 			continue
 		}
-		if node, stays := staying[i]; stays {
+		if node, ok := decided[i]; ok {
 			p.node = node
 		} else if len(chosen) > 0 {
 			p.node, chosen = chosen[0], chosen[1:]

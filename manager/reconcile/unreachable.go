@@ -76,9 +76,10 @@ func (sp *servicePlanner) acceptsMove(number uint64, node id.ID) bool {
 	return sp.accepts(number, node) && !sp.group(revision{sp.id, number}).Avoids(&sp.nodes[node].place)
 }
 
-// stayOutOfBrokenPairs places successors beside their predecessors on first choices, while g avoids a node. It returns their nodes
-// by the index of the request. With a limit of replicas per node, Place would refuse such a node and take the avoided one.
-func (sp *servicePlanner) stayOutOfBrokenPairs(g *schedule.Group, requests []placementRequest) map[int]id.ID {
+// placeAroundBrokenPairs places the tasks for which a broken pair changes the choice, and returns their nodes by the index of the
+// request. A task goes to a first choice if one accepts it. Otherwise a replacement stays on the node of the task that it replaces,
+// because the tasks that it needs may be out of reach from any other node. The caller places the remaining tasks.
+func (sp *servicePlanner) placeAroundBrokenPairs(g *schedule.Group, requests []placementRequest) map[int]id.ID {
 	if !sp.hasBrokenPairs || !g.NeedsDataPath {
 		return nil
 	}
@@ -87,10 +88,47 @@ func (sp *servicePlanner) stayOutOfBrokenPairs(g *schedule.Group, requests []pla
 		return f != nil && !g.Avoids(&f.place) && g.LastChoices[node] == 0
 	}
 	nodes := make(map[int]id.ID)
-	for i, r := range requests {
+	var rest []int
+	for i, r := range requests { // with a limit of replicas per node, the search below refuses the node of the predecessor
 		if node, ok := sp.placeWithPredecessor(r, g, isFirstChoice); ok {
+			nodes[i] = node
+		} else {
+			rest = append(rest, i)
+		}
+	}
+	chosen := sp.scheduler().PlaceOnFirstChoices(g, len(rest))
+	for n, i := range rest {
+		if n < len(chosen) {
+			nodes[i] = chosen[n]
+		} else if node, ok := sp.stayInBrokenPair(g, requests[i]); ok {
 			nodes[i] = node
 		}
 	}
 	return nodes
+}
+
+// stayInBrokenPair places a task on the node of the task that it replaces, if that node is a second choice and accepts the task.
+func (sp *servicePlanner) stayInBrokenPair(g *schedule.Group, r placementRequest) (id.ID, bool) {
+	node := sp.replacedNode(r.slot)
+	if f := sp.nodes[node]; f == nil || !g.Avoids(&f.place) || g.LastChoices[node] != 0 {
+		return id.ID{}, false
+	}
+	if out := sp.scheduler().PlaceOn(g, node); len(out.Nodes) > 0 {
+		return node, true
+	}
+	return sp.placeWithPredecessor(r, g, func(other id.ID) bool { return other == node })
+}
+
+// replacedNode returns the node of the task that a new task of the slot replaces: the oldest one that holds the replica, or else
+// the last one that had a node. It returns zero for a new slot and for a job.
+func (sp *servicePlanner) replacedNode(slot uint64) (node id.ID) {
+	for _, t := range slotTasks(sp.snap, sp.id, slotKey{slot: slot}) {
+		if t.Node.IsZero() || t.Run != 0 || t.Desired == taskstate.Remove {
+			continue
+		}
+		if node = t.Node; t.HoldsReplica() {
+			break
+		}
+	}
+	return node
 }

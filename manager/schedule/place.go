@@ -27,14 +27,7 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	if n <= 0 {
 		return Outcome{}
 	}
-	placed := make([]id.ID, 0, n)
-	for _, node := range g.Preferred {
-		for l := b.byID[node]; l != nil && len(placed) < n && l.accepts(g, filters); {
-			l.assign(g)
-			placed = append(placed, node)
-		}
-	}
-	placed = b.placeAmong(g, placed, firstChoice)
+	placed := b.PlaceOnFirstChoices(g, n)
 	if len(placed) < n && g.NeedsDataPath {
 		placed = b.placeAmong(g, placed, secondChoice)
 	}
@@ -49,6 +42,19 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	}
 	out.Nodes = placed
 	return out
+}
+
+// PlaceOnFirstChoices is the first step of [Board.Place]. It places up to n tasks on the preferred nodes of the group, and on
+// nodes that the group has no reason to avoid. The result has the capacity n.
+func (b *Board) PlaceOnFirstChoices(g *Group, n int) []id.ID {
+	placed := make([]id.ID, 0, n)
+	for _, node := range g.Preferred {
+		for l := b.byID[node]; l != nil && len(placed) < n && l.accepts(g, filters); {
+			l.assign(g)
+			placed = append(placed, node)
+		}
+	}
+	return b.placeAmong(g, placed, firstChoice)
 }
 
 // A choice ranks the nodes for a group. A node gets a task only if no node of an earlier choice accepts the task.
