@@ -68,11 +68,12 @@ groups:
         annotations:
           summary: "Tasks are pending: {{ $value }}. The command ctl explain shows the reason."
       - alert: SkepServiceDown
-        # A manager without a leader reports old states of tasks.
+        # A manager without a leader reports old states of tasks. The metric stays 1 during the short runs of a crash loop, so they
+        # do not restart the time of "for".
         expr: max by (service) (skep_cluster_service_down and on (job, instance) skep_raft_has_leader == 1)
         for: 1m
         annotations:
-          summary: "The service {{ $labels.service }} has no running task. The command ctl explain shows the reason."
+          summary: "The service {{ $labels.service }} has no running task, or its tasks crash again and again. The command ctl explain shows the reason."
       - alert: SkepServiceLacksTasks
         # Not "for": each task that runs for a moment in a crash loop would restart its time.
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10

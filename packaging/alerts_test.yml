@@ -85,6 +85,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="SkepServiceDown",service="web"}', value: 1}
 
+  - name: a crash loop raises an alert within two minutes, but repeated outages of less than 45 seconds do not
+    interval: 15s
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x20}
+      # The task runs for 5 s and waits for 5 s. From the second crash, it counts as down also while it runs.
+      - {series: 'skep_cluster_service_down{job="skep",instance="a",service="crashing"}', values: _ 1x19}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="a",service="crashing"}', values: _ 1 stale 1 stale 1 stale 1 stale}
+      - {series: 'skep_cluster_service_down{job="skep",instance="a",service="updated"}', values: 1 1 1 stale _ 1 1 1 stale}
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 1m30s
+        exp_samples:
+          - {labels: '{alertname="SkepServiceDown",service="crashing"}', value: 1}
+      - {expr: 'max_over_time(ALERTS{alertstate="firing",service="updated"}[5m])', eval_time: 5m, exp_samples: []}
+
   - name: the published port of a service answers only on loopback
     interval: 1m
     input_series:

@@ -73,7 +73,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
-	// DownServices has a 1 for each service that needs tasks and has no running one, by its name.
+	// DownServices has a 1 for each service that needs tasks and has no running one, by its name. A task that runs for a
+	// moment in a crash loop does not count.
 	DownServices map[string]int
 	// LoopbackTasks has the number of tasks whose published port answers only on loopback, by the name of their service.
 	LoopbackTasks map[string]int

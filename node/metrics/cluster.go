@@ -27,7 +27,7 @@ var clusterMetrics = []metric{
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Tasks })),
 	values(prometheus.GaugeValue, "cluster_missing_tasks", "Tasks that a service needs and that do not run; absent for other services and for jobs.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.MissingTasks })),
-	values(prometheus.GaugeValue, "cluster_service_down", "1 for a service that needs tasks and has no running one; absent for other services and for jobs.", []string{"service"},
+	values(prometheus.GaugeValue, "cluster_service_down", "1 for a service that needs tasks and has no running one, apart from short runs in a crash loop; absent for other services and for jobs.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.DownServices })),
 	values(prometheus.GaugeValue, "cluster_loopback_tasks", "Running tasks whose published port answers only on loopback; absent for other services.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.LoopbackTasks })),
