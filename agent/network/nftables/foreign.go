@@ -29,8 +29,8 @@ func (e Exception) Add(ctx context.Context) error {
 
 // Remove deletes the rules.
 func (e Exception) Remove(ctx context.Context) error {
-	tables, err := e.readNftables(ctx)
-	return errors.Join(err, e.editNftables(ctx, tables, (*foreignTable).removal), e.removeLegacy(ctx))
+	_, err := e.editNftables(ctx, (*foreignTable).removal)
+	return errors.Join(err, e.removeLegacy(ctx))
 }
 
 // A Problem is what is wrong with a chain of another program.

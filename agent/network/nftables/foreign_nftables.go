@@ -13,69 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file reads and changes the tables of other programs in nftables, which include those of iptables-nft.
+// This file reads the tables of other programs in nftables, which include those of iptables-nft.
 
 // FirewalldTable is the table of firewalld. Newer versions of firewalld let no other program change it.
 const FirewalldTable = "firewalld"
-
-// maxAttempts limits how often a function starts again because another program has changed the rules meanwhile. After that, the
-// next check of the host continues.
-const maxAttempts = 3
-
-// AcceptForwarded puts the rules in their place in nftables. It returns the newest generation of the rules of which it has seen
-// all: a firewall that starts can load its rules in several steps.
-func (e Exception) AcceptForwarded(ctx context.Context) (checked uint32, err error) {
-	isUnchanged := func() bool {
-		now, err := generation()
-		return err == nil && now == checked
-	}
-	for range maxAttempts { // the last time, there is normally nothing to change
-		if checked, err = generation(); err != nil {
-			return 0, err
-		}
-		tables, err := e.readNftables(ctx)
-		if err == nil && isUnchanged() { // otherwise the tables can mix two states, and a shared chain can look private
-			err = e.editNftables(ctx, tables, (*foreignTable).correction)
-		}
-		if isUnchanged() {
-			return checked, err
-		}
-	}
-	return checked, nil
-}
-
-// editNftables makes an edit in each table. Each is one transaction, so no packet finds the rules half moved.
-func (e Exception) editNftables(ctx context.Context, tables []*foreignTable, editOf func(*foreignTable) edit) error {
-	var errs []error
-	for _, t := range tables {
-		if commands := e.nftCommands(editOf(t)); commands != "" {
-			errs = append(errs, runNft(ctx, commands))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// nftCommands returns an edit in the syntax of nft. iptables-nft must understand the new rules, or it refuses to work with
-// the whole table.
-func (e Exception) nftCommands(c edit) string {
-	var commands strings.Builder
-	nameOf := func(c *foreignChain) string { return c.Family + " " + c.Table + " " + c.Name }
-	for _, chain := range c.clear {
-		for _, r := range chain.own {
-			fmt.Fprintf(&commands, "delete rule %s handle %d\n", nameOf(chain), r.handle)
-		}
-	}
-	for _, at := range c.insert {
-		command := "add rule " + nameOf(at.chain)
-		if at.index < len(at.chain.rules) {
-			command = fmt.Sprintf("insert rule %s handle %d", nameOf(at.chain), at.chain.rules[at.index].handle)
-		}
-		for _, key := range []string{"iifname", "oifname"} {
-			fmt.Fprintf(&commands, "%s %s %q counter accept comment %q\n", command, key, e.Link, e.Comment)
-		}
-	}
-	return commands.String()
-}
 
 // readNftables returns the tables of other programs that see forwarded packets. It leaves out the table of firewalld if a zone
 // decides about the link.
@@ -102,7 +43,7 @@ func (e Exception) readFamily(family string, number uint8) ([]*foreignTable, err
 	for _, a := range chains {
 		name := Chain{Family: family, Table: stringOf(a[unix.NFTA_CHAIN_TABLE]), Name: stringOf(a[unix.NFTA_CHAIN_NAME])}
 		if byName[name.Table] == nil {
-			byName[name.Table] = &foreignTable{}
+			byName[name.Table] = &foreignTable{family: number}
 		}
 		t := byName[name.Table]
 		c := t.addChain(name)
@@ -114,7 +55,7 @@ func (e Exception) readFamily(family string, number uint8) ([]*foreignTable, err
 		}
 	}
 	for _, t := range forwarding {
-		if err := e.readRules(number, t); err != nil {
+		if err := e.readRules(t); err != nil {
 			return nil, err
 		}
 	}
@@ -122,15 +63,15 @@ func (e Exception) readFamily(family string, number uint8) ([]*foreignTable, err
 }
 
 // readRules adds the rules to the chains of a table.
-func (e Exception) readRules(family uint8, t *foreignTable) error {
-	rules, err := askNftables(family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
+func (e Exception) readRules(t *foreignTable) error {
+	rules, err := askNftables(t.family, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
 		nl.NewRtAttr(unix.NFTA_RULE_TABLE, nl.ZeroTerminated(t.chains[0].Table)))
 	for _, a := range rules {
 		c := t.byName[stringOf(a[unix.NFTA_RULE_CHAIN])]
 		if c == nil || len(a[unix.NFTA_RULE_HANDLE]) != 8 {
 			continue // the chain is new, and the generation will tell
 		}
-		r := e.decodeRule(a, family)
+		r := e.decodeRule(a, t.family)
 		r.handle = binary.BigEndian.Uint64(a[unix.NFTA_RULE_HANDLE])
 		c.add(r)
 		c.references--

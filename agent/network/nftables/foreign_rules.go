@@ -101,6 +101,7 @@ func (c *foreignChain) isFilter() bool {
 
 // A foreignTable is the table of another program.
 type foreignTable struct {
+	family uint8 // as the kernel numbers it; 0 for legacy iptables
 	chains []*foreignChain
 	byName map[string]*foreignChain
 }

@@ -33,27 +33,33 @@ func openTableSocket(path string) (*tableSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open network namespace: %w", err)
 	}
-	s := &tableSocket{namespace: namespace, answer: make([]byte, os.Getpagesize())}
-	err = netns.Do(path, func() error {
-		descriptor, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
-		if err != nil {
-			return err
-		}
-		s.file = os.NewFile(uintptr(descriptor), "nftables")
-		if unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, maxTransaction) != nil { // in a user namespace
-			_ = unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUF, maxTransaction) // up to net.core.wmem_max
-		}
-		limit := unix.NsecToTimeval(int64(nftTimeout))
-		return errors.Join(
-			unix.SetsockoptTimeval(descriptor, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &limit),
-			unix.SetsockoptInt(descriptor, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1), // errors do not repeat the request
-		)
-	})
-	if err != nil {
-		s.close()
-		return nil, fmt.Errorf("open a socket for nftables: %w", err)
+	s := &tableSocket{namespace: namespace}
+	if err := netns.Do(path, s.open); err != nil {
+		return nil, err
 	}
 	return s, nil
+}
+
+// open opens the socket in the network namespace of the calling thread.
+func (s *tableSocket) open() error {
+	descriptor, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
+	if err != nil {
+		return fmt.Errorf("open a socket for nftables: %w", err)
+	}
+	s.file, s.answer = os.NewFile(uintptr(descriptor), "nftables"), make([]byte, os.Getpagesize())
+	if unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, maxTransaction) != nil { // in a user namespace
+		_ = unix.SetsockoptInt(descriptor, unix.SOL_SOCKET, unix.SO_SNDBUF, maxTransaction) // up to net.core.wmem_max
+	}
+	limit := unix.NsecToTimeval(int64(nftTimeout))
+	err = errors.Join(
+		unix.SetsockoptTimeval(descriptor, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &limit),
+		unix.SetsockoptInt(descriptor, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1), // errors do not repeat the request
+	)
+	if err != nil {
+		s.close()
+		return fmt.Errorf("open a socket for nftables: %w", err)
+	}
+	return nil
 }
 
 // close can be called for a nil socket.
