@@ -31,9 +31,14 @@ type hostPortReport struct {
 	onlyFaults bool
 }
 
+// hostPortsOf returns the decision for an address. The services outside the caller's teams count as rivals too.
+func (e *explainer) hostPortsOf(a *modelv1.FloatingAddress) *floating.HostPorts {
+	return floating.HostPortsOf(e.snap.Whole(), a)
+}
+
 // hostPortsAt adds what an address does with the host ports of all services.
 func (e *explainer) hostPortsAt(a *modelv1.FloatingAddress) {
-	decision := floating.HostPortsOf(e.snap.Whole(), a)
+	decision := e.hostPortsOf(a)
 	for svc := range e.snap.Services() {
 		if !svc.GetRemoving() {
 			hostPortReport{explainer: e, address: a, decision: decision, service: svc}.addAll()
@@ -44,7 +49,7 @@ func (e *explainer) hostPortsAt(a *modelv1.FloatingAddress) {
 // unforwardedPorts adds the host ports of a service that a floating address should forward, but does not.
 func (e *explainer) unforwardedPorts(svc *modelv1.Service) {
 	for _, a := range e.snap.Cluster().GetFloatingAddresses() {
-		hostPortReport{explainer: e, address: a, decision: floating.HostPortsOf(e.snap.Whole(), a), service: svc, onlyFaults: true}.addAll()
+		hostPortReport{explainer: e, address: a, decision: e.hostPortsOf(a), service: svc, onlyFaults: true}.addAll()
 	}
 }
 

@@ -142,7 +142,7 @@ func (e *explainer) forwardsHostPort(address string, holder *modelv1.Node, t *st
 			return false
 		}
 	}
-	ports := floating.HostPortsOf(e.snap, a)
+	ports := e.hostPortsOf(a)
 	return ports.Reach(t.Service, revision) == floating.Forwarded && len(ports.Forwarded(t.Service, revision)) > 0
 }
 
