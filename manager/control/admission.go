@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -258,7 +259,7 @@ func (a *admission) warn() error {
 	if a.svc.GetTarget() != a.old.GetTarget() {
 		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
 			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target),
-			contestedPortWarnings(a.tx, a.svc))
+			floating.PortWarnings(a.tx.Base(), snap))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -86,7 +87,7 @@ func (s *Server) startRecovery(tx *store.Tx, x id.ID, msg *controlv1.CondemnNode
 	if len(c.GetRoot().GetKey()) == 0 {
 		warnings = append(warnings, "an external CA has the key of the root CA, so the key is not replaced; change the credentials that the managers use at the external CA")
 	}
-	return joined, warnings, tx.PutCluster(c)
+	return joined, append(warnings, floating.PortWarnings(tx.Base(), tx.Snapshot)...), tx.PutCluster(c)
 }
 
 // demote changes the desired role of a manager to worker.

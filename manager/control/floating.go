@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/floating"
@@ -78,22 +77,6 @@ func lastCandidateWarnings(before *store.Snapshot, x id.ID, changed *modelv1.Nod
 		if !floating.CanAnnounce(a, slices.Values(others)) {
 			warnings = append(warnings, fmt.Sprintf("no ready candidate is left for the floating address %s, so clients cannot reach it; %q shows why",
 				a.GetAddress(), floatingspec.ExplainCommand(a.GetAddress())))
-		}
-	}
-	return warnings
-}
-
-// contestedPortWarnings names the addresses at which a transaction gives a service a rival for a host port.
-func contestedPortWarnings(tx *store.Tx, svc *modelv1.Service) (warnings []string) {
-	x := idOf(svc.GetId())
-	if len(tx.Revision(x, svc.GetTarget()).GetTemplate().GetHostPorts()) == 0 {
-		return nil
-	}
-	for _, a := range tx.Cluster().GetFloatingAddresses() {
-		before := floating.HostPortsOf(tx.Base().Whole(), a).Contested(x)
-		if slices.ContainsFunc(floating.HostPortsOf(tx.Whole(), a).Contested(x), func(p portspec.Port) bool { return !slices.Contains(before, p) }) {
-			warnings = append(warnings, fmt.Sprintf("service %s shares a port with mode=host with another service, so the floating address %s does not forward that port; %q shows the conflict",
-				svc.GetSpec().GetName(), a.GetAddress(), floatingspec.ExplainCommand(a.GetAddress())))
 		}
 	}
 	return warnings

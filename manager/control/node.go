@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -133,6 +134,7 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 		before, changed = tx.Base(), proto.CloneOf(tx.Base().Node(x))
 		if err == nil {
 			changed.Spec = tx.Node(x).GetSpec()
+			warnings = append(warnings, floating.PortWarnings(tx.Base(), tx.Snapshot)...)
 		}
 		return err
 	})
@@ -378,8 +380,11 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 		if err != nil {
 			return err
 		}
-		warnings = append(warnings, lastCandidateWarnings(tx.Base(), x, nil)...)
-		return tx.Delete(store.KindNode, x.Bytes())
+		if err := tx.Delete(store.KindNode, x.Bytes()); err != nil {
+			return err
+		}
+		warnings = slices.Concat(warnings, lastCandidateWarnings(tx.Base(), x, nil), floating.PortWarnings(tx.Base(), tx.Snapshot))
+		return nil
 	})
 	return &controlv1.RemoveNodeResponse{Id: a.Object.Bytes(), Warnings: warnings}, err
 }

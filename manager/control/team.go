@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -196,5 +197,5 @@ func removeTeam(tx *store.Tx, t *modelv1.Team) (*controlv1.TeamChange, error) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", t.GetSpec().GetName()), advice+"ctl user rm "+firstNames(users))
 	}
 	err := errors.Join(tx.RenewTeamUse(t), c.release(), tx.Delete(store.KindTeam, t.GetId()), tx.RenewAdmissionRules())
-	return &controlv1.TeamChange{Id: t.GetId(), Released: c.released, Warnings: c.warnings}, err
+	return &controlv1.TeamChange{Id: t.GetId(), Released: c.released, Warnings: append(c.warnings, floating.PortWarnings(tx.Base(), tx.Snapshot)...)}, err
 }

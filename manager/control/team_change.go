@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -107,6 +108,7 @@ func (c *teamChange) write() error {
 	}
 	c.warn()
 	c.warnOfStrandedObjects()
+	c.warnings = append(c.warnings, floating.PortWarnings(c.tx.Base(), c.tx.Snapshot)...)
 	return c.setDeadlines()
 }
 

@@ -41,13 +41,25 @@ const (
 
 // HostPortsOf returns the decision for an address. No node holds an unannounced address, so such an address does not forward any port.
 func HostPortsOf(snap *store.Snapshot, a *modelv1.FloatingAddress) *HostPorts {
+	return decideHostPorts(snap, a, slices.Collect(snap.Nodes()), currentAndTarget)
+}
+
+// A revisionChoice returns the numbers of the revisions of a service that count for a decision.
+type revisionChoice func(id.ID, *modelv1.Service) []uint64
+
+func currentAndTarget(_ id.ID, svc *modelv1.Service) []uint64 {
+	return []uint64{svc.GetCurrent(), svc.GetTarget()}
+}
+
+// decideHostPorts is like HostPortsOf, for the given nodes and revisions.
+func decideHostPorts(snap *store.Snapshot, a *modelv1.FloatingAddress, nodes []*modelv1.Node, revisions revisionChoice) *HostPorts {
 	h := &HostPorts{snap: snap, contenders: map[portspec.Port]map[id.ID]bool{}}
 	if a.GetUnannounced() {
 		return h
 	}
 	required := requirementsOf(a)
 	var matching []schedule.Node
-	for n := range snap.Nodes() {
+	for _, n := range nodes {
 		if membershipObstacle(n) != "" || required.constraintObstacle(n) != "" {
 			continue
 		}
@@ -58,8 +70,9 @@ func HostPortsOf(snap *store.Snapshot, a *modelv1.FloatingAddress) *HostPorts {
 	}
 	for svc := range snap.Services() {
 		if x, err := id.FromBytes(svc.GetId()); err == nil && !svc.GetRemoving() {
-			h.addContender(x, snap.Revision(x, svc.GetCurrent()), matching)
-			h.addContender(x, snap.Revision(x, svc.GetTarget()), matching)
+			for _, number := range revisions(x, svc) {
+				h.addContender(x, snap.Revision(x, number), matching)
+			}
 		}
 	}
 	return h
@@ -99,16 +112,6 @@ func (h *HostPorts) reachOn(nodes []schedule.Node, service id.ID, r *modelv1.Rev
 // Rivals returns the other services that keep the address from forwarding a port to a service, in the order of their ids.
 func (h *HostPorts) Rivals(service id.ID, port portspec.Port) []id.ID {
 	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(h.contenders[port]), id.Compare), func(x id.ID) bool { return x == service })
-}
-
-// Contested returns the ports for which a service has a rival, in no order.
-func (h *HostPorts) Contested(service id.ID) (ports []portspec.Port) {
-	for port, services := range h.contenders {
-		if services[service] && len(services) > 1 {
-			ports = append(ports, port)
-		}
-	}
-	return ports
 }
 
 // Forwarded returns the host ports of a revision that the address forwards to its tasks.

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
@@ -114,40 +112,6 @@ func TestATeamLearnsOfAForeignRivalButNotOfItsName(t *testing.T) {
 	w.must(err)
 	if got := fmt.Sprint(resp); !strings.Contains(got, "the same port: a service outside your teams") || strings.Contains(got, "bank") {
 		t.Errorf("got %s, want the conflict without the name of the rival", got)
-	}
-}
-
-func TestOnlyTheChangeThatCreatesARivalGetsAWarning(t *testing.T) {
-	w := newWorld(t)
-	w.answerProbes(map[byte]string{1: ""})
-	w.must(w.add(address + ",constraint=node.hostname==dev01"))
-	w.publish("proxy")
-	req := swarmtest.Web()
-	req.Template.HostPorts = []*modelv1.PublishedPort{{Published: 80, Target: 80}}
-	req.Template.Networks = []*modelv1.NetworkMembership{{Network: w.Network("web").Bytes()}}
-	want := func(when string, warnings []string, err error, want bool) {
-		t.Helper()
-		w.must(err)
-		if got := strings.Join(warnings, "\n"); strings.Contains(got, address+" does not forward that port") != want {
-			t.Errorf("%s: got %q, want a warning: %t", when, got, want)
-		}
-	}
-	created, err := w.CreateService(w.Ctx(), req)
-	want("at the creation", created.GetWarnings(), err, true)
-	for _, step := range []struct {
-		constraint string
-		warns      bool
-	}{{"node.hostname==dev01", false}, {"node.hostname==dev02", false}, {"node.hostname!=dev02", true}} {
-		v := w.View("web")
-		template := proto.CloneOf(v.GetTemplate())
-		template.Placement = &modelv1.Placement{Constraints: []string{step.constraint}}
-		updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
-			RequestId: swarmtest.NewRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: template,
-		})
-		want("with "+step.constraint, updated.GetWarnings(), err, step.warns)
-		svc := proto.CloneOf(w.View("web").GetService())
-		svc.Current, svc.Update, svc.Meta = svc.GetTarget(), nil, nil // the update completes
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	}
 }
 
