@@ -84,6 +84,12 @@ groups:
         for: 1m
         annotations:
           summary: "Clients cannot reach the service {{ $labels.service }}, because its published port answers only on loopback. The command ctl explain shows the tasks."
+      - alert: SkepFloatingAddressFails
+        # A manager without a leader reports old holders. A handover takes seconds, which "for" covers.
+        expr: max by (address) (skep_cluster_floating_address_failing and on (job, instance) skep_raft_has_leader == 1)
+        for: 1m
+        annotations:
+          summary: "The floating address {{ $labels.address }} has no ready holder, or the holder refuses a published port. The command ctl explain {{ $labels.address }} shows the reason."
       - alert: SkepJobMissesRuns
         # "min": a manager that is cut off sees no new runs.
         expr: min by (service) (skep_job_missed_runs) >= 2

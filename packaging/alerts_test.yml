@@ -21,7 +21,7 @@ tests:
       - {series: 'skep_raft_has_leader{job="skep-shop",instance="a"}', values: 1 1 stale}
     promql_expr_test:
       - &firing
-        expr: count by (alertname, instance, state, service, issuer) (ALERTS{alertstate="firing"})
+        expr: count by (alertname, instance, state, service, issuer, address) (ALERTS{alertstate="firing"})
         eval_time: 60m
         exp_samples:
           - {labels: '{alertname="SkepNoManager"}', value: 1}
@@ -109,6 +109,21 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="SkepServiceOnLoopback",service="web"}', value: 1}
+
+  - name: a failing floating address raises an alert within two minutes, but a handover or a manager without a leader does not
+    interval: 15s
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x20}
+      - {series: 'skep_raft_has_leader{job="skep",instance="b"}', values: 0x20}
+      - {series: 'skep_cluster_floating_address_failing{job="skep",instance="a",address="192.0.2.10"}', values: _ 1x19}
+      - {series: 'skep_cluster_floating_address_failing{job="skep",instance="a",address="192.0.2.11"}', values: 1 1 1 stale _ 1 1 1 stale}
+      - {series: 'skep_cluster_floating_address_failing{job="skep",instance="b",address="192.0.2.12"}', values: 1x20}
+    promql_expr_test:
+      - <<: *firing
+        eval_time: 1m30s
+        exp_samples:
+          - {labels: '{alertname="SkepFloatingAddressFails",address="192.0.2.10"}', value: 1}
+      - {expr: 'max_over_time(ALERTS{alertstate="firing",address!="192.0.2.10"}[5m])', eval_time: 5m, exp_samples: []}
 
   - name: one job misses two runs, and a manager that is cut off sees no runs of another
     interval: 1m

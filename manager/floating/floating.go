@@ -1,5 +1,6 @@
 // Package floating chooses the candidates of each floating address. The leader calls Step, and package control calls Ranked when an
-// admin adds an address. [HostPorts] decides which ports with mode=host an address forwards.
+// admin adds an address. [HostPorts] decides which ports with mode=host an address forwards. [FailingAddresses] returns the addresses at
+// which requests fail, by the rules that `ctl explain` uses.
 //
 // The candidates decide on their LAN which of them holds the address, so a takeover needs no manager.
 //

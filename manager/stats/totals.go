@@ -78,6 +78,8 @@ type ObjectCounts struct {
 	DownServices map[string]int
 	// LoopbackTasks has the number of tasks whose published port answers only on loopback, by the name of their service.
 	LoopbackTasks map[string]int
+	// FailingAddresses has a 1 for each floating address that lacks a holder, or whose holder refuses a host port of running tasks.
+	FailingAddresses map[string]int
 	// CanaryAges has the seconds since the start of each update that needs a promotion, by the name of its service.
 	CanaryAges map[string]int
 	// ScheduledJobs has the jobs with a schedule, by name.
@@ -113,6 +115,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	c.MissingTasks, c.DownServices = missingTasks(snap, lost)
 	c.UntrustedServices = untrustedServices(snap)
 	c.LoopbackTasks = loopbackTasks(snap)
+	c.FailingAddresses = failingAddresses(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
 	c.CanaryAges = canaryAges(snap, now)
 	var states [1024 / 32]int // states are multiples of 32

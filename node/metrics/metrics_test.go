@@ -37,6 +37,7 @@ func fullSample() Sample {
 	m.Objects.NextExpiry, m.Objects.MissingTasks = time.Unix(2e9, 0), map[string]int{"web": 1}
 	m.Objects.DownServices, m.Objects.LoopbackTasks = map[string]int{"web": 1}, map[string]int{"web": 1}
 	m.Objects.CanaryAges = map[string]int{"web": 60}
+	m.Objects.FailingAddresses = map[string]int{"192.0.2.10": 1}
 	m.Objects.SickNodes = map[string]string{"dev03": "disk"}
 	m.NodeFaults = []stats.NodeFault{{Node: "dev03", Code: "cloned"}}
 	m.Objects.ScheduledJobs = map[string]stats.ScheduledJob{"backup": {LastSuccess: time.Unix(1e9, 0), MissedRuns: 2}}

@@ -100,7 +100,7 @@ func (e *explainer) unheldAddresses(svc *modelv1.Service) {
 		return
 	}
 	for _, a := range e.snap.Cluster().GetFloatingAddresses() {
-		if address := a.GetAddress(); floatingspec.IsAnnounced(a) && len(floatingspec.Holders(e.snap.Nodes(), address)) == 0 {
+		if address := a.GetAddress(); floating.LacksHolder(e.snap, a) {
 			e.add(rankFailing, svc.GetSpec().GetName()+": no ready node holds the floating address "+address, floatingspec.ExplainCommand(address))
 		}
 	}

@@ -11,10 +11,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase/floatingport"
 	"github.com/skep-project/skep/internal/portspec"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/floating"
-	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -58,57 +56,54 @@ func (r hostPortReport) addAll() {
 	if r.address.GetUnannounced() { // it is like any other address of a node
 		return
 	}
-	x := idOf(r.service.GetId())
-	var running []*store.Task
-	var revisions []uint64
-	for t := range r.snap.TasksByService(x) {
-		if isRunning(t) {
-			running, revisions = append(running, t), append(revisions, t.Revision)
-		}
-	}
-	if len(running) == 0 {
-		revisions = []uint64{r.service.GetTarget()}
-	}
-	slices.Sort(revisions)
-	for _, number := range slices.Compact(revisions) {
-		if revision := r.snap.Revision(x, number); len(revision.GetTemplate().GetHostPorts()) > 0 {
-			r.addRevision(revision, running)
-		}
+	publisher := floating.PublisherOf(r.snap, r.service)
+	for _, revision := range publisher.Revisions {
+		r.addRevision(revision, publisher)
 	}
 }
 
-func isRunning(t *store.Task) bool {
-	return t.Desired == taskstate.Running && t.Observed == taskstate.Running
-}
-
-func (r hostPortReport) addRevision(revision *modelv1.Revision, running []*store.Task) {
+func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floating.Publisher) {
 	x, ports := idOf(r.service.GetId()), revision.GetTemplate().GetHostPorts()
 	inspect := "ctl service inspect --pretty " + r.service.GetSpec().GetName()
 	switch r.decision.Reach(x, revision) {
 	case floating.HostNetwork:
 		r.note(rankNoted, ports, "closed", inspect, "the service uses the network of the hosts, and a floating address does not serve processes of a host")
 	case floating.Internal:
-		r.note(rankNoted, ports, "closed", inspect, "the constraints of the service do not allow any node that may hold the address")
+		r.note(rankNoted, ports, "closed", inspect, r.whyInternal(revision))
 	case floating.Forwarded:
 		forwarded := r.decision.Forwarded(x, revision)
 		if rest := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return slices.Contains(forwarded, p) }); len(rest) > 0 {
-			r.addContested(rest, running, inspect)
+			r.addContested(rest, publisher, inspect)
 		}
 		if len(forwarded) > 0 {
-			r.addForwarded(forwarded, running)
+			r.addForwarded(forwarded, publisher)
 		}
 	}
 }
 
+// whyInternal returns why the tasks of a revision cannot run on any node that may hold the address.
+func (r hostPortReport) whyInternal(revision *modelv1.Revision) string {
+	var outside []*modelv1.Node
+	for n := range r.snap.Nodes() {
+		if r.decision.LacksOnlySubnet(n, r.address, idOf(r.service.GetId()), revision) {
+			outside = append(outside, n)
+		}
+	}
+	if len(outside) == 0 {
+		return "the constraints of the service do not allow any node that may hold the address"
+	}
+	return "the constraints allow the service and the address on " + display.NodeNames(outside) +
+		", but no link there is connected to the subnet of the address"
+}
+
 // addContested adds the ports that have a rival, at which only a task on the holder answers.
-func (r hostPortReport) addContested(ports []*modelv1.PublishedPort, running []*store.Task, command string) {
+func (r hostPortReport) addContested(ports []*modelv1.PublishedPort, publisher floating.Publisher, command string) {
 	evidence := []string{
 		"these services publish the same port: " + r.rivals(ports),
 		"choose another port, or give the address and the other services constraints that have no node in common",
 	}
 	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
-		refused := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return r.runsTaskWithPort(holder, p) })
-		if len(refused) > 0 && len(running) > 0 { // a service without tasks does not lose any client by the conflict
+		if refused := r.decision.Refused(holder, publisher, ports); len(refused) > 0 {
 			r.report(rankFailing, refused, floatingport.Refused(display.NodeName(holder)), command, evidence...)
 			ports = slices.DeleteFunc(ports, func(p *modelv1.PublishedPort) bool { return slices.Contains(refused, p) })
 		}
@@ -118,43 +113,26 @@ func (r hostPortReport) addContested(ports []*modelv1.PublishedPort, running []*
 	}
 }
 
-// runsTaskWithPort reports whether a node has a running task of any service with a host port.
-func (r hostPortReport) runsTaskWithPort(n *modelv1.Node, port *modelv1.PublishedPort) bool {
-	isPort := func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == portspec.Of(port) }
-	whole := r.snap.Whole()
-	for t := range whole.TasksByNode(idOf(n.GetId())) {
-		template := whole.Revision(t.Service, t.Revision).GetTemplate()
-		if isRunning(t) && len(template.GetNetworks()) > 0 && slices.ContainsFunc(template.GetHostPorts(), isPort) {
-			return true
-		}
-	}
-	return false
-}
-
 // addForwarded adds whether the clients of ports reach a task.
-func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, running []*store.Task) {
+func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, publisher floating.Publisher) {
 	service := r.service.GetSpec().GetName()
 	belowLevel := r.snap.FeatureLevel() < featurelevel.Sixth
 	if belowLevel {
 		r.note(rankNoted, ports, "not forwarded yet, but will be served at feature level 6", "ctl service inspect --pretty "+service,
 			"to keep the service internal, give the address and the service constraints that have no node in common")
 	}
-	if len(running) == 0 {
+	if len(publisher.Running) == 0 {
 		r.note(rankDegraded, ports, "refused, because the service has no running task", "ctl explain "+service)
 		return
 	}
 	const needs = "forwarding needs feature level 6, and the current version on the holder and on the node of the task"
-	accepts := slices.ContainsFunc(running, func(t *store.Task) bool { return floating.Forwards(r.snap, r.snap.Node(t.Node)) })
-	forwards := accepts
+	forwards := r.decision.Accepts(publisher)
 	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
-		if accepts && floating.Forwards(r.snap, holder) {
-			continue
-		}
-		forwards = false
-		if !slices.ContainsFunc(running, func(t *store.Task) bool { return t.Node == idOf(holder.GetId()) }) {
-			r.report(rankFailing, ports, floatingport.Refused(display.NodeName(holder)), "ctl info", needs)
+		if refused := r.decision.Refused(holder, publisher, ports); len(refused) > 0 {
+			r.report(rankFailing, refused, floatingport.Refused(display.NodeName(holder)), "ctl info", needs)
 			return
 		}
+		forwards = forwards && floating.Forwards(r.snap, holder)
 	}
 	if forwards {
 		r.note(rankNoted, ports, "served, also through nodes without a task", "ctl service ps "+service)
