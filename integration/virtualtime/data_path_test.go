@@ -131,7 +131,8 @@ func (r *modelRouter) Ask(n overlay.Number) error {
 	if !r.exists() {
 		return errNoRouter
 	}
-	lost := p.rng.Float64() < p.loss || p.rng.Float64() < p.loss // the request or the answer
+	lost := p.rng.Float64() < p.loss        // the request
+	lost = lost || p.rng.Float64() < p.loss // the answer
 	if r.reach(n) != nil && !lost && p.deaf != r.host {
 		r.answers[n] = struct{}{}
 	}

@@ -92,7 +92,7 @@ func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) 
 		agents[s].receive(t.Fatalf, s, false)
 		got := "no task"
 		if m, has := agents[s][keyOfMessage(&dispatchv1.NetworkTask{Task: clustertest.ID(task).Bytes()})].(*dispatchv1.NetworkTask); has {
-			got = fmt.Sprint(m.GetPublishedAddress())
+			got = fmt.Sprintf("%d", m.GetPublishedAddress())
 			for _, p := range m.GetFloatingPorts() {
 				got += fmt.Sprintf(" %s:%d", p.GetAddress(), len(p.GetPorts()))
 			}
