@@ -91,7 +91,7 @@ func (s *swarm) run(ctx context.Context, p *process) error {
 		return err
 	}
 	defer log.Close()
-	p.cmd = exec.Command(self, "daemon", "--state-dir", filepath.Join(p.dir, "state"), "--run-dir", filepath.Join(p.dir, "run"),
+	p.cmd = withoutNetAdmin(self, "daemon", "--state-dir", filepath.Join(p.dir, "state"), "--run-dir", filepath.Join(p.dir, "run"),
 		"--hostname", filepath.Base(p.dir), "--containerd", filepath.Join(p.dir, "none.sock"),
 		"--docker-socket", p.dockerSocket()+",role=discovery")
 	p.cmd.Stdout, p.cmd.Stderr = log, log
@@ -110,6 +110,15 @@ func (s *swarm) run(ctx context.Context, p *process) error {
 		_, err := localv1.NewLocalClient(p.conn).Info(ctx, &localv1.InfoRequest{})
 		return err == nil, nil
 	})
+}
+
+// withoutNetAdmin returns a command that cannot change the links and the firewall of this machine, also if root runs it. The
+// managers share the machine's network, and would otherwise create routers there to probe their neighbors.
+func withoutNetAdmin(program string, args ...string) *exec.Cmd {
+	if os.Geteuid() != 0 {
+		return exec.Command(program, args...)
+	}
+	return exec.Command("setpriv", append([]string{"--bounding-set=-net_admin", "--inh-caps=-net_admin", program}, args...)...)
 }
 
 // initialize initializes the swarm at the first manager and joins the others.
