@@ -174,7 +174,7 @@ func hangDisk(t *trial, host string) {
 	}
 	t.awaitReplicas(sickLimit, host)
 	t.allowHandover(at)
-	t.do("ctl explain | grep '" + host + " .* disk '")
+	t.do("ctl explain | grep '" + host + ": .* disk '")
 	t.do("ctl explain "+host, "disk", "next: ")
 	if t.had(database) {
 		t.awaitAlert(alertLimit, "SkepNodeSick", "node", host)
