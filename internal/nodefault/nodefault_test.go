@@ -71,7 +71,10 @@ func TestOnlyCausesAndCurrentReportsAreFaults(t *testing.T) {
 			n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
 		}},
 		{"the last reports of a node that is down", "down", func(n *modelv1.Node, _ *nodefault.Swarm) {
-			n.Status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Conditions: conditions(pressure), ClockAhead: 1e10}
+			n.Status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Conditions: conditions(pressure)}
+		}},
+		{"a node that can be down because of its clock", "down wrong_clock", func(n *modelv1.Node, _ *nodefault.Swarm) {
+			n.Status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, ClockAhead: int64(200 * time.Hour)}
 		}},
 		{"a short loss of contact, which must not end an alert", "no_contact disk_pressure", func(n *modelv1.Node, _ *nodefault.Swarm) {
 			n.Status = &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: 1, Conditions: conditions(pressure)}

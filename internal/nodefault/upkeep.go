@@ -17,8 +17,10 @@ const (
 var upkeepRows = []*Row{
 	{
 		Code: WrongClock, Severity: Warning, Name: "wrong clock",
-		Meaning: "The clock of the node differs from the clocks of the managers.",
-		applies: func(in Input) bool { return in.status().GetClockAhead() != 0 },
+		// A wrong clock can be the reason why the node is down: certificates seem expired or not yet valid to it.
+		whileDown: true,
+		Meaning:   "The clock of the node differs from the clocks of the managers.",
+		applies:   func(in Input) bool { return in.status().GetClockAhead() != 0 },
 		describe: func(in Input) Details {
 			ahead, direction := time.Duration(in.status().GetClockAhead()), "ahead of"
 			if ahead < 0 {
