@@ -2052,8 +2052,10 @@ type NetworkTask struct {
 	// Its host ports at the floating addresses. A node without a ready task of its own for such a port sends the connections
 	// to published_address. From feature level 6.
 	FloatingPorts []*FloatingPorts `protobuf:"bytes,15,rep,name=floating_ports,json=floatingPorts,proto3" json:"floating_ports,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Its host ports for some clients only, see NetworkService.limited_ports.
+	LimitedHostPorts []*v1.PublishedPort `protobuf:"bytes,16,rep,name=limited_host_ports,json=limitedHostPorts,proto3" json:"limited_host_ports,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *NetworkTask) Reset() {
@@ -2191,6 +2193,13 @@ func (x *NetworkTask) GetFloatingPorts() []*FloatingPorts {
 	return nil
 }
 
+func (x *NetworkTask) GetLimitedHostPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.LimitedHostPorts
+	}
+	return nil
+}
+
 // NetworkService is a service that is connected to the networks or publishes ports. It can
 // have no task.
 type NetworkService struct {
@@ -2205,7 +2214,10 @@ type NetworkService struct {
 	// Ports of every node that lead to the service's tasks.
 	Ports []*v1.PublishedPort `protobuf:"bytes,5,rep,name=ports,proto3" json:"ports,omitempty"`
 	// Id of its team. Empty: it has none.
-	Team          []byte `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
+	Team []byte `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
+	// Such ports for some clients only. They are missing in the field ports, so that an older agent does not serve them to all
+	// clients.
+	LimitedPorts  []*v1.PublishedPort `protobuf:"bytes,7,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2278,6 +2290,13 @@ func (x *NetworkService) GetPorts() []*v1.PublishedPort {
 func (x *NetworkService) GetTeam() []byte {
 	if x != nil {
 		return x.Team
+	}
+	return nil
+}
+
+func (x *NetworkService) GetLimitedPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.LimitedPorts
 	}
 	return nil
 }
@@ -3213,7 +3232,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
 	"\x04ipv6\x18\a \x01(\bR\x04ipv6\x12\x17\n" +
 	"\aof_team\x18\b \x01(\bR\x06ofTeam\x12%\n" +
-	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xa0\x04\n" +
+	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xec\x04\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -3231,14 +3250,16 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bhostname\x18\f \x01(\tR\bhostname\x12\x12\n" +
 	"\x04team\x18\r \x01(\fR\x04team\x12#\n" +
 	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\x12F\n" +
-	"\x0efloating_ports\x18\x0f \x03(\v2\x1f.skep.dispatch.v1.FloatingPortsR\rfloatingPorts\"\x88\x02\n" +
+	"\x0efloating_ports\x18\x0f \x03(\v2\x1f.skep.dispatch.v1.FloatingPortsR\rfloatingPorts\x12J\n" +
+	"\x12limited_host_ports\x18\x10 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x10limitedHostPorts\"\xcb\x02\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +
 	"\x11virtual_addresses\x18\x03 \x03(\v2\x19.skep.model.v1.AttachmentR\x10virtualAddresses\x12B\n" +
 	"\vmemberships\x18\x04 \x03(\v2 .skep.model.v1.NetworkMembershipR\vmemberships\x122\n" +
 	"\x05ports\x18\x05 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x12\x12\n" +
-	"\x04team\x18\x06 \x01(\fR\x04team\"e\n" +
+	"\x04team\x18\x06 \x01(\fR\x04team\x12A\n" +
+	"\rlimited_ports\x18\a \x03(\v2\x1c.skep.model.v1.PublishedPortR\flimitedPorts\"e\n" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
@@ -3486,42 +3507,44 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	52, // 41: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
 	53, // 42: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
 	54, // 43: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
-	52, // 44: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	55, // 45: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	53, // 46: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 47: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	56, // 48: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	57, // 49: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	58, // 50: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	33, // 51: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	34, // 52: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	59, // 53: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	60, // 54: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	61, // 55: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	40, // 56: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	29, // 57: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	30, // 58: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	36, // 59: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	35, // 60: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 61: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	12, // 62: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	40, // 63: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	32, // 64: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 65: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	43, // 66: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 67: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	28, // 68: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 69: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 70: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	13, // 71: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	31, // 72: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 73: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 74: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	71, // [71:75] is the sub-list for method output_type
-	67, // [67:71] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	53, // 44: skep.dispatch.v1.NetworkTask.limited_host_ports:type_name -> skep.model.v1.PublishedPort
+	52, // 45: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	55, // 46: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	53, // 47: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	53, // 48: skep.dispatch.v1.NetworkService.limited_ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 49: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	56, // 50: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	57, // 51: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	58, // 52: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	33, // 53: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	34, // 54: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	59, // 55: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	60, // 56: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	61, // 57: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	40, // 58: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	29, // 59: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	30, // 60: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	36, // 61: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	35, // 62: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 63: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	12, // 64: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	40, // 65: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	32, // 66: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 67: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	43, // 68: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 69: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	28, // 70: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 71: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 72: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	13, // 73: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	31, // 74: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 75: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 76: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	73, // [73:77] is the sub-list for method output_type
+	69, // [69:73] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }

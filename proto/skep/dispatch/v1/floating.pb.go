@@ -78,9 +78,11 @@ func (x *FloatingAddress) GetRank() uint32 {
 
 // FloatingPorts contains the host ports of a task that one floating address serves.
 type FloatingPorts struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Ports         []*v1.PublishedPort    `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Ports   []*v1.PublishedPort    `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	// The ports for some clients only, see NetworkService.limited_ports.
+	LimitedPorts  []*v1.PublishedPort `protobuf:"bytes,3,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,13 @@ func (x *FloatingPorts) GetAddress() string {
 func (x *FloatingPorts) GetPorts() []*v1.PublishedPort {
 	if x != nil {
 		return x.Ports
+	}
+	return nil
+}
+
+func (x *FloatingPorts) GetLimitedPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.LimitedPorts
 	}
 	return nil
 }
@@ -227,10 +236,11 @@ const file_skep_dispatch_v1_floating_proto_rawDesc = "" +
 	"\x1fskep/dispatch/v1/floating.proto\x12\x10skep.dispatch.v1\x1a\x19skep/model/v1/model.proto\"?\n" +
 	"\x0fFloatingAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04rank\x18\x02 \x01(\rR\x04rank\"]\n" +
+	"\x04rank\x18\x02 \x01(\rR\x04rank\"\xa0\x01\n" +
 	"\rFloatingPorts\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x122\n" +
-	"\x05ports\x18\x02 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\"/\n" +
+	"\x05ports\x18\x02 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x12A\n" +
+	"\rlimited_ports\x18\x03 \x03(\v2\x1c.skep.model.v1.PublishedPortR\flimitedPorts\"/\n" +
 	"\x13ProbeAddressRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\"A\n" +
 	"\x14ProbeAddressResponse\x12)\n" +
@@ -258,11 +268,12 @@ var file_skep_dispatch_v1_floating_proto_goTypes = []any{
 }
 var file_skep_dispatch_v1_floating_proto_depIdxs = []int32{
 	4, // 0: skep.dispatch.v1.FloatingPorts.ports:type_name -> skep.model.v1.PublishedPort
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	4, // 1: skep.dispatch.v1.FloatingPorts.limited_ports:type_name -> skep.model.v1.PublishedPort
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_floating_proto_init() }

@@ -1689,7 +1689,7 @@ func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
 func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28, 0}
 }
 
 type LogDiskFault_Cause int32
@@ -1744,7 +1744,7 @@ func (x LogDiskFault_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogDiskFault_Cause.Descriptor instead.
 func (LogDiskFault_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type VolumeSnapshot_Method int32
@@ -1799,7 +1799,7 @@ func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
 func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -4387,8 +4387,12 @@ type NodeDescription struct {
 	CsiNodes []*CSINode `protobuf:"bytes,35,rep,name=csi_nodes,json=csiNodes,proto3" json:"csi_nodes,omitempty"`
 	// The cluster volumes that are assigned to the node or mounted there, ordered by id. At most 256. Written from feature level 5.
 	ClusterVolumes []*ClusterVolumeReport `protobuf:"bytes,36,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The checks of "ctl host check" that the host does not pass. At most 32. Written from feature level 6.
+	HostProblems []*HostProblem `protobuf:"bytes,37,rep,name=host_problems,json=hostProblems,proto3" json:"host_problems,omitempty"`
+	// Name of the host's firewall if it denies incoming connections by default, for example "ufw". Written from feature level 6.
+	InputFirewall string `protobuf:"bytes,38,opt,name=input_firewall,json=inputFirewall,proto3" json:"input_firewall,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4638,6 +4642,93 @@ func (x *NodeDescription) GetClusterVolumes() []*ClusterVolumeReport {
 	return nil
 }
 
+func (x *NodeDescription) GetHostProblems() []*HostProblem {
+	if x != nil {
+		return x.HostProblems
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetInputFirewall() string {
+	if x != nil {
+		return x.InputFirewall
+	}
+	return ""
+}
+
+// A HostProblem is a check that a host does not pass.
+type HostProblem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the check, for example "memory-limits".
+	Check string `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`
+	// True: the feature does not work. False: it works without one of its parts.
+	Broken bool `protobuf:"varint,2,opt,name=broken,proto3" json:"broken,omitempty"`
+	// What does not work, and why.
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// The command that corrects the problem on the host. Empty: there is none.
+	Command       string `protobuf:"bytes,4,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostProblem) Reset() {
+	*x = HostProblem{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostProblem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostProblem) ProtoMessage() {}
+
+func (x *HostProblem) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
+func (*HostProblem) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *HostProblem) GetCheck() string {
+	if x != nil {
+		return x.Check
+	}
+	return ""
+}
+
+func (x *HostProblem) GetBroken() bool {
+	if x != nil {
+		return x.Broken
+	}
+	return false
+}
+
+func (x *HostProblem) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *HostProblem) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 // A DockerSocket gives its role to every program that can open it.
 type DockerSocket struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4649,7 +4740,7 @@ type DockerSocket struct {
 
 func (x *DockerSocket) Reset() {
 	*x = DockerSocket{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4661,7 +4752,7 @@ func (x *DockerSocket) String() string {
 func (*DockerSocket) ProtoMessage() {}
 
 func (x *DockerSocket) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4674,7 +4765,7 @@ func (x *DockerSocket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DockerSocket.ProtoReflect.Descriptor instead.
 func (*DockerSocket) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DockerSocket) GetPath() string {
@@ -4705,7 +4796,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4808,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4730,7 +4821,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -4807,7 +4898,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +4910,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +4923,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -4988,7 +5079,7 @@ type DataPathFault struct {
 
 func (x *DataPathFault) Reset() {
 	*x = DataPathFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5000,7 +5091,7 @@ func (x *DataPathFault) String() string {
 func (*DataPathFault) ProtoMessage() {}
 
 func (x *DataPathFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5013,7 +5104,7 @@ func (x *DataPathFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault.ProtoReflect.Descriptor instead.
 func (*DataPathFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DataPathFault) GetUnreachable() bool {
@@ -5068,7 +5159,7 @@ type UnresponsiveTask struct {
 
 func (x *UnresponsiveTask) Reset() {
 	*x = UnresponsiveTask{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5080,7 +5171,7 @@ func (x *UnresponsiveTask) String() string {
 func (*UnresponsiveTask) ProtoMessage() {}
 
 func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5093,7 +5184,7 @@ func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
 func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UnresponsiveTask) GetTask() []byte {
@@ -5147,7 +5238,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5159,7 +5250,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5172,7 +5263,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -5211,7 +5302,7 @@ type LogDiskFault struct {
 
 func (x *LogDiskFault) Reset() {
 	*x = LogDiskFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5223,7 +5314,7 @@ func (x *LogDiskFault) String() string {
 func (*LogDiskFault) ProtoMessage() {}
 
 func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5236,7 +5327,7 @@ func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogDiskFault.ProtoReflect.Descriptor instead.
 func (*LogDiskFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LogDiskFault) GetCause() LogDiskFault_Cause {
@@ -5286,7 +5377,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5389,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5402,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -5410,7 +5501,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5513,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5526,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -5516,7 +5607,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5528,7 +5619,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5541,7 +5632,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Claim) GetKind() string {
@@ -5599,7 +5690,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5611,7 +5702,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5624,7 +5715,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -5711,7 +5802,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5723,7 +5814,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5736,7 +5827,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5782,7 +5873,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5794,7 +5885,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5807,7 +5898,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5876,7 +5967,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5888,7 +5979,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5901,7 +5992,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5963,7 +6054,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5975,7 +6066,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6079,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -6059,7 +6150,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6071,7 +6162,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6084,7 +6175,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -6166,7 +6257,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6178,7 +6269,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6191,7 +6282,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -6371,7 +6462,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6474,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6487,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -6439,7 +6530,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6451,7 +6542,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6464,7 +6555,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -6532,7 +6623,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6544,7 +6635,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6557,7 +6648,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6701,15 +6792,17 @@ type PublishedPort struct {
 	// Port of the node.
 	Published uint32 `protobuf:"varint,1,opt,name=published,proto3" json:"published,omitempty"`
 	// Port of the container.
-	Target        uint32       `protobuf:"varint,2,opt,name=target,proto3" json:"target,omitempty"`
-	Protocol      PortProtocol `protobuf:"varint,3,opt,name=protocol,proto3,enum=skep.model.v1.PortProtocol" json:"protocol,omitempty"`
+	Target   uint32       `protobuf:"varint,2,opt,name=target,proto3" json:"target,omitempty"`
+	Protocol PortProtocol `protobuf:"varint,3,opt,name=protocol,proto3,enum=skep.model.v1.PortProtocol" json:"protocol,omitempty"`
+	// The clients that may connect, for example "192.168.7.0/24". Empty: all clients may.
+	From          []string `protobuf:"bytes,4,rep,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6721,7 +6814,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6734,7 +6827,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -6758,6 +6851,13 @@ func (x *PublishedPort) GetProtocol() PortProtocol {
 	return PortProtocol_PORT_PROTOCOL_UNSPECIFIED
 }
 
+func (x *PublishedPort) GetFrom() []string {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
 // Replicated runs a fixed number of tasks.
 type Replicated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6768,7 +6868,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6780,7 +6880,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6793,7 +6893,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -6812,7 +6912,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +6924,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +6937,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -6864,7 +6964,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6976,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +6989,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6970,7 +7070,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6982,7 +7082,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6995,7 +7095,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -7049,7 +7149,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7061,7 +7161,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7074,7 +7174,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -7138,7 +7238,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7150,7 +7250,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7163,7 +7263,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -7242,7 +7342,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7254,7 +7354,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7367,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -7366,7 +7466,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7378,7 +7478,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +7491,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -7424,7 +7524,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7436,7 +7536,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7449,7 +7549,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -7506,7 +7606,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7518,7 +7618,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7531,7 +7631,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -7614,7 +7714,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7626,7 +7726,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7639,7 +7739,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -7855,7 +7955,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7867,7 +7967,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7880,7 +7980,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -7915,7 +8015,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7927,7 +8027,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7940,7 +8040,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Ulimit) GetName() string {
@@ -8007,7 +8107,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8119,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8132,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Mount) GetType() MountType {
@@ -8169,7 +8269,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8181,7 +8281,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8194,7 +8294,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
@@ -8270,7 +8370,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8282,7 +8382,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8295,7 +8395,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Task) GetId() []byte {
@@ -8468,7 +8568,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8480,7 +8580,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8493,7 +8593,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -8574,7 +8674,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8686,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8699,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -8700,7 +8800,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8712,7 +8812,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8725,7 +8825,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8783,7 +8883,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8795,7 +8895,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8808,7 +8908,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Grant) GetTeam() string {
@@ -8872,7 +8972,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8884,7 +8984,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8897,7 +8997,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -9053,7 +9153,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9065,7 +9165,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9078,7 +9178,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -9141,7 +9241,7 @@ type DataPathFault_Peer struct {
 
 func (x *DataPathFault_Peer) Reset() {
 	*x = DataPathFault_Peer{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	mi := &file_skep_model_v1_model_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9153,7 +9253,7 @@ func (x *DataPathFault_Peer) String() string {
 func (*DataPathFault_Peer) ProtoMessage() {}
 
 func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[71]
+	mi := &file_skep_model_v1_model_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9166,7 +9266,7 @@ func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault_Peer.ProtoReflect.Descriptor instead.
 func (*DataPathFault_Peer) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *DataPathFault_Peer) GetNode() []byte {
@@ -9447,8 +9547,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\n" +
-	"\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\v\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -9482,13 +9581,20 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\asubnets\x18! \x03(\tR\asubnets\x12-\n" +
 	"\x12floating_addresses\x18\" \x03(\tR\x11floatingAddresses\x123\n" +
 	"\tcsi_nodes\x18# \x03(\v2\x16.skep.model.v1.CSINodeR\bcsiNodes\x12K\n" +
-	"\x0fcluster_volumes\x18$ \x03(\v2\".skep.model.v1.ClusterVolumeReportR\x0eclusterVolumes\x1a?\n" +
+	"\x0fcluster_volumes\x18$ \x03(\v2\".skep.model.v1.ClusterVolumeReportR\x0eclusterVolumes\x12?\n" +
+	"\rhost_problems\x18% \x03(\v2\x1a.skep.model.v1.HostProblemR\fhostProblems\x12%\n" +
+	"\x0einput_firewall\x18& \x01(\tR\rinputFirewall\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"O\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"o\n" +
+	"\vHostProblem\x12\x14\n" +
+	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
+	"\x06broken\x18\x02 \x01(\bR\x06broken\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
+	"\acommand\x18\x04 \x01(\tR\acommand\"O\n" +
 	"\fDockerSocket\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12+\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xd4\x01\n" +
@@ -9713,11 +9819,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
-	"\x04modeJ\x04\b\r\x10\x1e\"~\n" +
+	"\x04modeJ\x04\b\r\x10\x1e\"\xb8\x01\n" +
 	"\rPublishedPort\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\rR\tpublished\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\rR\x06target\x127\n" +
-	"\bprotocol\x18\x03 \x01(\x0e2\x1b.skep.model.v1.PortProtocolR\bprotocol\"(\n" +
+	"\bprotocol\x18\x03 \x01(\x0e2\x1b.skep.model.v1.PortProtocolR\bprotocol\x128\n" +
+	"\x04from\x18\x04 \x03(\tB$\xa8\xbb\x18\x06\xba\xbb\x18\x1ca port for some clients onlyR\x04from\"(\n" +
 	"\n" +
 	"Replicated\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\x04R\breplicas\"\b\n" +
@@ -10136,7 +10243,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -10193,91 +10300,92 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*RenewalWait)(nil),          // 52: skep.model.v1.RenewalWait
 	(*NodeSpec)(nil),             // 53: skep.model.v1.NodeSpec
 	(*NodeDescription)(nil),      // 54: skep.model.v1.NodeDescription
-	(*DockerSocket)(nil),         // 55: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 56: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 57: skep.model.v1.NodeStatus
-	(*DataPathFault)(nil),        // 58: skep.model.v1.DataPathFault
-	(*UnresponsiveTask)(nil),     // 59: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 60: skep.model.v1.NodeCondition
-	(*LogDiskFault)(nil),         // 61: skep.model.v1.LogDiskFault
-	(*Certificate)(nil),          // 62: skep.model.v1.Certificate
-	(*Member)(nil),               // 63: skep.model.v1.Member
-	(*Claim)(nil),                // 64: skep.model.v1.Claim
-	(*File)(nil),                 // 65: skep.model.v1.File
-	(*FileSpec)(nil),             // 66: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 67: skep.model.v1.FileReference
-	(*Network)(nil),              // 68: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 69: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 70: skep.model.v1.Attachment
-	(*Service)(nil),              // 71: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 72: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 73: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 74: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 75: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 76: skep.model.v1.Replicated
-	(*Global)(nil),               // 77: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 78: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 79: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 80: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 81: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 82: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 83: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 84: skep.model.v1.Limits
-	(*Placement)(nil),            // 85: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 86: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 87: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 88: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 89: skep.model.v1.Mount
-	(*VolumeSnapshot)(nil),       // 90: skep.model.v1.VolumeSnapshot
-	(*Task)(nil),                 // 91: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 92: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 93: skep.model.v1.User
-	(*Login)(nil),                // 94: skep.model.v1.Login
-	(*Grant)(nil),                // 95: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 96: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 97: skep.model.v1.TokenUse
-	nil,                          // 98: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 99: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 100: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 101: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 102: skep.model.v1.Resources.GenericEntry
-	(*DataPathFault_Peer)(nil),   // 103: skep.model.v1.DataPathFault.Peer
-	nil,                          // 104: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 105: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 106: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 107: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 108: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 109: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 110: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 111: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 112: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 113: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 114: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 115: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 116: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 117: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 118: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 119: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 120: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 121: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 122: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 123: skep.model.v1.ClusterVolumeReport
-	(*FileRotation)(nil),         // 124: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 125: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 126: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 127: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 128: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 129: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 130: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 131: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 132: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 133: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 134: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 135: skep.model.v1.Device
-	(BindRecursion)(0),           // 136: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 137: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 138: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 139: skep.model.v1.ProbeAnswer
+	(*HostProblem)(nil),          // 55: skep.model.v1.HostProblem
+	(*DockerSocket)(nil),         // 56: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 57: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 58: skep.model.v1.NodeStatus
+	(*DataPathFault)(nil),        // 59: skep.model.v1.DataPathFault
+	(*UnresponsiveTask)(nil),     // 60: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 61: skep.model.v1.NodeCondition
+	(*LogDiskFault)(nil),         // 62: skep.model.v1.LogDiskFault
+	(*Certificate)(nil),          // 63: skep.model.v1.Certificate
+	(*Member)(nil),               // 64: skep.model.v1.Member
+	(*Claim)(nil),                // 65: skep.model.v1.Claim
+	(*File)(nil),                 // 66: skep.model.v1.File
+	(*FileSpec)(nil),             // 67: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 68: skep.model.v1.FileReference
+	(*Network)(nil),              // 69: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 70: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 71: skep.model.v1.Attachment
+	(*Service)(nil),              // 72: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 73: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 74: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 75: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 76: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 77: skep.model.v1.Replicated
+	(*Global)(nil),               // 78: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 79: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 80: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 81: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 82: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 83: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 84: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 85: skep.model.v1.Limits
+	(*Placement)(nil),            // 86: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 87: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 88: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 89: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 90: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 91: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 92: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 93: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 94: skep.model.v1.User
+	(*Login)(nil),                // 95: skep.model.v1.Login
+	(*Grant)(nil),                // 96: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 97: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 98: skep.model.v1.TokenUse
+	nil,                          // 99: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 100: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 101: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 102: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 103: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 104: skep.model.v1.DataPathFault.Peer
+	nil,                          // 105: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 106: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 107: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 108: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 109: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 110: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 111: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 112: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 113: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 114: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 115: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 116: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 117: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 118: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 119: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 120: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 121: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 122: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 123: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 124: skep.model.v1.ClusterVolumeReport
+	(*FileRotation)(nil),         // 125: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 126: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 127: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 128: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 129: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 130: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 131: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 132: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 133: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 134: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 135: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 136: skep.model.v1.Device
+	(BindRecursion)(0),           // 137: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 138: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 139: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 140: skep.model.v1.ProbeAnswer
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10287,23 +10395,23 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	39,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	37,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	115, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	116, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	116, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	117, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	118, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	117, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	118, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	119, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
 	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	36,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
 	50,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	98,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	99,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	41,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	119, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	120, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	120, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	121, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	121, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	122, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	46,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -10324,124 +10432,125 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
 	54,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	57,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	62,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	62,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	58,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	63,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	63,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
 	52,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	99,  // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	100, // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	56,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	100, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	101, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	55,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	122, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	123, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
-	25,  // 58: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	102, // 59: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 60: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 61: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	60,  // 62: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	59,  // 63: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	58,  // 64: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	61,  // 65: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	103, // 66: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 67: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 68: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 69: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 70: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 71: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 72: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 73: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 74: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	66,  // 75: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	124, // 76: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	104, // 77: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 78: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	69,  // 79: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	105, // 80: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	106, // 81: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 82: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	74,  // 83: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	80,  // 84: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	73,  // 85: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	70,  // 86: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	125, // 87: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	126, // 88: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	107, // 89: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	127, // 90: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	72,  // 91: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	128, // 92: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	108, // 93: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	76,  // 94: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	77,  // 95: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	129, // 96: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	130, // 97: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	78,  // 98: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	78,  // 99: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	79,  // 100: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 101: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	75,  // 102: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	131, // 103: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 104: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 105: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 106: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 107: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 108: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 109: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 110: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	82,  // 111: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	86,  // 112: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	56,  // 113: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	84,  // 114: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	85,  // 115: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	83,  // 116: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	75,  // 117: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	67,  // 118: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	67,  // 119: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	132, // 120: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	133, // 121: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	109, // 122: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	89,  // 123: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	110, // 124: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	88,  // 125: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	87,  // 126: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	134, // 127: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	135, // 128: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 129: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 130: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	111, // 131: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	112, // 132: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	136, // 133: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	90,  // 134: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 135: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 136: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	92,  // 137: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	70,  // 138: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	137, // 139: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	138, // 140: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 141: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	139, // 142: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	32,  // 143: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 144: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	62,  // 145: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	62,  // 146: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	95,  // 147: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	94,  // 148: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	113, // 149: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 150: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 151: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 152: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	114, // 153: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	97,  // 154: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 155: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 156: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	157, // [157:157] is the sub-list for method output_type
-	157, // [157:157] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	57,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	101, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	102, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	56,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	123, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	124, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	55,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
+	25,  // 59: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	103, // 60: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 61: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 62: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	61,  // 63: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	60,  // 64: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	59,  // 65: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	62,  // 66: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	104, // 67: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 68: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 69: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 70: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 71: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 72: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 73: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 74: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 75: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	67,  // 76: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	125, // 77: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	105, // 78: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 79: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	70,  // 80: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	106, // 81: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	107, // 82: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 83: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	75,  // 84: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	81,  // 85: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	74,  // 86: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	71,  // 87: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	126, // 88: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	127, // 89: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	108, // 90: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	128, // 91: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	73,  // 92: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	129, // 93: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	109, // 94: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	77,  // 95: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	78,  // 96: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	130, // 97: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	131, // 98: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	79,  // 99: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	79,  // 100: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	80,  // 101: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 102: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	76,  // 103: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	132, // 104: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 105: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 106: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 107: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 108: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 109: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 110: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 111: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	83,  // 112: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	87,  // 113: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	57,  // 114: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	85,  // 115: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	86,  // 116: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	84,  // 117: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	76,  // 118: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	68,  // 119: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	68,  // 120: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	133, // 121: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	134, // 122: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	110, // 123: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	90,  // 124: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	111, // 125: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	89,  // 126: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	88,  // 127: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	135, // 128: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	136, // 129: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 130: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 131: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	112, // 132: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	113, // 133: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	137, // 134: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	91,  // 135: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 136: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 137: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	93,  // 138: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	71,  // 139: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	138, // 140: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	139, // 141: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 142: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	140, // 143: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	32,  // 144: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 145: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	63,  // 146: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	63,  // 147: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	96,  // 148: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	95,  // 149: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	114, // 150: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 151: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 152: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 153: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	115, // 154: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	98,  // 155: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 156: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 157: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	158, // [158:158] is the sub-list for method output_type
+	158, // [158:158] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10464,23 +10573,23 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[35].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[42].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[36].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[43].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[52].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[60].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[62].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[53].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[61].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
