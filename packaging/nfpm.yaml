@@ -26,7 +26,7 @@ depends:
   - init-system-helpers (>= 1.54)
 recommends:
   - ca-certificates
-  - nftables (>= 1.0.6)
+  - nftables (>= 0.9.8)
 suggests:
   - bash-completion
 contents:

@@ -44,7 +44,7 @@ func updateCommands(r, next plan.Ruleset) string {
 	writeElements(r, &b, "delete", old)
 	writeElements(r, &b, "add", changed)
 	for _, name := range slices.Sorted(maps.Keys(deleted)) {
-		fmt.Fprintf(&b, "delete chain %s skep %s\n", r.Family, name)
+		b.WriteString(deleteChain(r.Family, name))
 	}
 	return b.String()
 }
@@ -56,7 +56,7 @@ func replaceCommands(r plan.Ruleset) string {
 		return deleteTable(r.Family)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "flush chain %s skep %s\nflush table %[1]s skep\n%[3]s\n", r.Family, versionChain(r), r.Rules)
+	fmt.Fprintf(&b, "flush chain %s skep %s\nflush table %[1]s skep\n%[3]s\n", r.Family, versionChain(r), inOneBlock(r))
 	for line := range strings.Lines(r.Rules) {
 		if f := strings.Fields(line); len(f) > 1 && (f[0] == "set" || f[0] == "map") {
 			fmt.Fprintf(&b, "flush %s %s skep %s\n", f[0], r.Family, f[1])
@@ -74,10 +74,35 @@ func createCommands(r plan.Ruleset) string {
 		return deleteTable(r.Family)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s%s\nadd chain %s skep %s\n", deleteTable(r.Family), r.Rules, r.Family, versionChain(r))
+	fmt.Fprintf(&b, "%s%s\nadd chain %s skep %s\n", deleteTable(r.Family), inOneBlock(r), r.Family, versionChain(r))
 	writeBalancers(r, &b, r.Balancers)
 	writeElements(r, &b, "add", r.Elements)
 	return b.String()
+}
+
+// inOneBlock returns the rules with the content of all blocks of the table in the first one. nft 0.9.8 crashes after it has created a set
+// from a later block.
+func inOneBlock(r plan.Ruleset) string {
+	opening := "table " + r.Family + " skep {\n"
+	parts := strings.Split(r.Rules, opening)
+	var inside, after string
+	for _, part := range parts[1:] {
+		content, rest, _ := strings.Cut(part, "\n}\n")
+		inside, after = inside+content+"\n", after+rest
+	}
+	return parts[0] + opening + inside + "}\n" + after
+}
+
+// isUnplanned reports whether a chain must be deleted from a table that stays.
+func isUnplanned(r plan.Ruleset, chain string) bool {
+	if _, isBalancer := r.Balancers[chain]; isBalancer || r.Rules == "" {
+		return false
+	}
+	return chain != versionChain(r) && !strings.Contains(r.Rules, "chain "+chain+" {")
+}
+
+func deleteChain(family, name string) string {
+	return fmt.Sprintf("delete chain %s skep %s\n", family, name)
 }
 
 // deleteTable returns commands that also succeed if there is no table.
@@ -88,16 +113,14 @@ func deleteTable(family string) string {
 func writeBalancers(r plan.Ruleset, b *strings.Builder, balancers map[string]none) {
 	for _, name := range slices.Sorted(maps.Keys(balancers)) {
 		fmt.Fprintf(b, "add chain %s skep %s\nflush chain %[1]s skep %[2]s\n", r.Family, name)
-		fmt.Fprintf(b, "add rule %s skep %s %s\n", r.Family, name, balancerRule(r, name))
+		fmt.Fprintf(b, "add rule %s skep %s %s\n", r.Family, name, balancerRule(name))
 	}
 }
 
 // balancerRule returns the rule of a balancer.
-func balancerRule(r plan.Ruleset, name string) string {
-	if n, is := strings.CutPrefix(name, plan.PortBalancer); is {
-		return fmt.Sprintf("dnat %s to meta l4proto . th dport . numgen random mod %s map @port_backends", r.Family, n)
-	}
-	return fmt.Sprintf("dnat to %s daddr . numgen random mod %s map @backends", r.Family, strings.TrimPrefix(name, plan.AddressBalancer))
+func balancerRule(name string) string {
+	b := plan.BalancerNamed(name)
+	return fmt.Sprintf("meta mark set numgen random mod %d << %d goto %s", b.Slots, plan.SlotShift, b.Next)
 }
 
 func writeElements(r plan.Ruleset, b *strings.Builder, command string, all map[plan.Element]string) {

@@ -73,8 +73,8 @@ func execute(t *rapid.T, r plan.Ruleset, commands string) plan.Ruleset {
 		case "add chain":
 			next.Balancers[f[4]] = none{}
 		case "add rule":
-			if rule := strings.Join(f[5:], " "); rule != balancerRule(r, f[4]) {
-				t.Fatalf("%s: want the rule %s", line, balancerRule(r, f[4]))
+			if rule := strings.Join(f[5:], " "); rule != balancerRule(f[4]) {
+				t.Fatalf("%s: want the rule %s", line, balancerRule(f[4]))
 			}
 		case "delete chain":
 			for e, value := range next.Elements {
@@ -107,9 +107,14 @@ func execute(t *rapid.T, r plan.Ruleset, commands string) plan.Ruleset {
 	return next
 }
 
-func TestABalancerForIPv6ChoosesAnIPv6Address(t *testing.T) {
-	const want = "dnat to ip6 daddr . numgen random mod 2 map @backends"
-	if got := balancerRule((plan.Ruleset{Family: "ip6"}), "b2"); got != want {
-		t.Errorf("rule of b2: %q; want %q", got, want)
+func TestTheBlocksOfSeveralFilesBecomeOne(t *testing.T) {
+	const (
+		first  = "define port = 1\ntable ip6 skep {\n\tchain a {\n\t}\n}\n"
+		second = "insert rule ip6 skep a accept\n"
+		third  = "# third\ntable ip6 skep {\n\tset b { type mark; }\n}\n"
+		want   = "define port = 1\ntable ip6 skep {\n\tchain a {\n\t}\n\tset b { type mark; }\n}\ninsert rule ip6 skep a accept\n# third\n"
+	)
+	if got := inOneBlock(plan.Ruleset{Family: "ip6", Rules: first + second + third}); got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 }

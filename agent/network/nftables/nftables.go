@@ -22,6 +22,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink/nl"
@@ -41,6 +42,9 @@ const (
 
 // errNftTimeout says nothing about the rules: the host is too slow.
 var errNftTimeout = errors.New("nft did not finish")
+
+// errNftCrash has the usual cause: nft reads the sets of all tables, and crashes on those that a much newer version has created.
+var errNftCrash = errors.New(`nft has crashed; if "nft list ruleset" crashes too, a newer nft has changed the rules, perhaps in a container: upgrade the package nftables`)
 
 // A Firewall is the tables "skep" in one network namespace. The zero value does not know their content. Its methods must
 // not be called concurrently.
@@ -102,13 +106,40 @@ func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
 		}
 	}
 	f.loaded, f.reloaded = nil, true
-	if bad := runNft(ctx, join(want, replaceCommands)); bad != nil {
+	if bad := replaceContent(ctx, want); bad != nil {
 		if err := runNft(ctx, join(want, createCommands)); err != nil {
 			return err
 		}
 	}
 	f.loaded, f.generation = want, before+1
 	return nil
+}
+
+// replaceContent gives the tables their rules and elements again, and deletes all other chains, such as the balancers of an
+// earlier process. It fails if a table was made from other rules.
+func replaceContent(ctx context.Context, want []plan.Ruleset) error {
+	commands := join(want, replaceCommands)
+	for _, r := range want {
+		chains, err := askNftables(familyNumber(r.Family), unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
+		if err != nil {
+			return err
+		}
+		for _, c := range chains {
+			name := stringOf(c[unix.NFTA_CHAIN_NAME])
+			if stringOf(c[unix.NFTA_CHAIN_TABLE]) == "skep" && isUnplanned(r, name) {
+				commands += deleteChain(r.Family, name)
+			}
+		}
+	}
+	return runNft(ctx, commands)
+}
+
+// familyNumber returns the kernel's number for "ip" or "ip6".
+func familyNumber(family string) uint8 {
+	if family == "ip6" {
+		return unix.NFPROTO_IPV6
+	}
+	return unix.NFPROTO_IPV4
 }
 
 // AfterReload calls repair if Apply has loaded whole tables since the last repair that succeeded. Before such a load,
@@ -172,11 +203,24 @@ func runNftWithin(ctx context.Context, timeout time.Duration, commands string) e
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%w within %v", errNftTimeout, timeout)
 	}
+	if hasCrashed(err) {
+		return errNftCrash
+	}
 	if err != nil {
 		first, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 		return fmt.Errorf("nft: %w: %.300s", err, first)
 	}
 	return nil
+}
+
+// hasCrashed reports whether err is that of a program that has ended with a segmentation fault.
+func hasCrashed(err error) bool {
+	exit, is := errors.AsType[*exec.ExitError](err)
+	if !is {
+		return false
+	}
+	status, is := exit.Sys().(syscall.WaitStatus)
+	return is && status.Signal() == syscall.SIGSEGV
 }
 
 // generation returns the number of changes to the nftables rules of the thread's namespace.

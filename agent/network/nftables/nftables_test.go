@@ -28,11 +28,20 @@ func TestRunNftReportsATimeout(t *testing.T) {
 	}
 }
 
-func TestFaultBlamesTheKernelOnlyForRulesThatItRefuses(t *testing.T) {
+func TestACrashOfNftNamesTheUsualCause(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\nulimit -c 0\nkill -SEGV $$\n"), 0o700))
+	t.Setenv("PATH", dir)
+	if err := runNft(t.Context(), "list ruleset"); !errors.Is(err, errNftCrash) {
+		t.Errorf("%v; want %v", err, errNftCrash)
+	}
+}
+
+func TestFaultTellsABusyHostFromOneThatRefusesTheRules(t *testing.T) {
 	networktest.NeedKernel(t)
 	for limit, want := range map[time.Duration]string{
 		0:               "the host is too busy to load the firewall rules for containers, and tries again: nft did not finish within 0s",
-		firstNftTimeout: "the kernel does not accept the firewall rules for containers: nft: exit status 1",
+		firstNftTimeout: "the host does not accept the firewall rules for containers, which need Linux 5.10 and nftables 0.9.8 or later: nft: exit status 1",
 	} {
 		err := netns.DoNew(func() error { return checkRules(t.Context(), limit, "delete table ip missing") })
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
@@ -54,6 +63,39 @@ func TestOrderOfElementsIsNoDifference(t *testing.T) {
 	if none, empty := parseTable("table ip other {\n}\n", "ip"), parseTable("table ip skep {\n}\n", "ip"); none != nil || empty == nil || len(empty) > 0 {
 		t.Errorf("no table %v, empty table %v", none, empty)
 	}
+}
+
+func TestACounterOfAnOldNftDoesNotHideTheNextSet(t *testing.T) {
+	t.Parallel()
+	got := parseTable("table ip skep {\n\tcounter a {\n\t\tpackets 0 bytes 0\t}\n\n\tset b {\n\t\ttype mark\n\t}\n}\n", "ip")
+	if names, want := slices.Sorted(maps.Keys(got)), []string{"counter a", "set b"}; !slices.Equal(names, want) {
+		t.Errorf("the table has %q; want %q", names, want)
+	}
+}
+
+// TestANewProcessKeepsTheTablesAndDeletesTheirUnusedChains: a router can lose packets while it gets a new table.
+func TestANewProcessKeepsTheTablesAndDeletesTheirUnusedChains(t *testing.T) {
+	networktest.NeedKernel(t)
+	first, second := tableStates(t)
+	must(t, netns.DoNew(func() error {
+		errFirst := new(Firewall).Apply(t.Context(), first...)
+		before, errBefore := ReadHandles()
+		errSecond := new(Firewall).Apply(t.Context(), second...)
+		after, errAfter := ReadHandles()
+		tables, errRead := ReadTables(t.Context(), "ip", "ip6")
+		if before.tables != after.tables {
+			t.Error("the second process has created new tables")
+		}
+		for i, r := range first {
+			for name := range r.Balancers {
+				_, has := tables[r.Family]["chain "+name]
+				if _, want := second[i].Balancers[name]; has != want {
+					t.Errorf("table %s has the chain %s: %t; want %t", r.Family, name, has, want)
+				}
+			}
+		}
+		return errors.Join(errFirst, errBefore, errSecond, errAfter, errRead)
+	}))
 }
 
 func TestARepairFollowsEachReloadUntilItSucceeds(t *testing.T) {

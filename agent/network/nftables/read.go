@@ -44,7 +44,7 @@ func parseTable(ruleset, family string) Table {
 	}
 	text, _, _ = strings.Cut("\n"+text, "\n}")
 	parts := Table{}
-	for part := range strings.SplitSeq(text, "\n\t}") {
+	for part := range strings.SplitSeq(text, "\t}") { // nft 0.9.8 prints no line break at the end of a counter
 		name, content, _ := strings.Cut(part, "{\n")
 		if name = strings.TrimSpace(name); name != "" {
 			parts[name] = sortElements(content)

@@ -26,7 +26,7 @@ func checkRules(ctx context.Context, timeout time.Duration, commands string) err
 	case errors.Is(err, errNftTimeout):
 		return fmt.Errorf("the host is too busy to load the firewall rules for containers, and tries again: %w", err)
 	case err != nil:
-		return fmt.Errorf("the kernel does not accept the firewall rules for containers: %w", err)
+		return fmt.Errorf("the host does not accept the firewall rules for containers, which need Linux 5.10 and nftables 0.9.8 or later: %w", err)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"math/bits"
 	"strconv"
 
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -12,9 +13,14 @@ import (
 // address of a frame names its node, and WireGuard proves it.
 
 // addSenders binds the hardware address of each peer to its WireGuard key, which only allows its tunnel address.
+//
+// The chain check_sender copies the end of the hardware address into the mark. Only newer versions of nft convert the byte order
+// for that, so the set has the node's number in both orders. The wrong one cannot match: the chain requires two zero bytes first.
 func (o *Objects) addSenders(s *state.State) {
 	for n := range s.Peers {
-		o.Router.Elements[Element{"senders", fmt.Sprintf("%s . %d", n.TunnelAddress(), n)}] = ""
+		for _, mark := range []uint32{uint32(n), bits.ReverseBytes32(uint32(n))} {
+			o.Router.Elements[Element{"senders", fmt.Sprintf("%s . %d", n.TunnelAddress(), mark)}] = ""
+		}
 	}
 }
 

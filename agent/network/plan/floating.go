@@ -133,8 +133,8 @@ func (o *Objects) addFloatingTargets(targets map[state.FloatingPort]floatingTarg
 		}
 		o.Host.addIfLoaded(floatingElement(p))
 		if to.backend.IsValid() {
-			key := fmt.Sprintf("%s . %s", inFamilyOf(p.Address, to.alias), p.NodePort)
-			o.Router.Elements[Element{"floating_backends", key}] = portBackend{inFamilyOf(p.Address, to.backend.Addr()), to.backend.Port()}.String()
+			e := Element{"floating_" + p.Protocol + "_backends", fmt.Sprintf("%s . %d", inFamilyOf(p.Address, to.alias), p.Number)}
+			o.Router.Elements[e] = portBackend{inFamilyOf(p.Address, to.backend.Addr()), to.backend.Port()}.String()
 		}
 	}
 }

@@ -58,7 +58,7 @@ func follow(o Objects, address string) string {
 	if !hasKey(o.Host.Elements, Element{"floating_host_ports", address + " . tcp . 80"}) {
 		return "as the node"
 	}
-	if to, has := o.Router.Elements[Element{"floating_backends", o.Host.Elements[Element{"aliases", address}] + " . tcp . 80"}]; has {
+	if to, has := o.Router.Elements[Element{"floating_tcp_backends", o.Host.Elements[Element{"aliases", address}] + " . 80"}]; has {
 		return strings.TrimSuffix(to, " . 8000")
 	}
 	return "refused"

@@ -167,7 +167,7 @@ func (r Ruleset) copyToIPv6(from Ruleset, subnets []netip.Prefix) {
 	for e, value := range from.Elements {
 		switch e.Set {
 		case "ports", "node_marks", "node_zones", "checked_links":
-		case "port_backends":
+		case "tcp_backends", "udp_backends":
 			value = elementToIPv6(value)
 		case "published":
 			e.Key = elementToIPv6(e.Key)

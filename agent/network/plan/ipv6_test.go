@@ -42,7 +42,7 @@ func TestElementsOfANetworkWithIPv6(t *testing.T) {
 		{"metadata_clients", a("10.0.1.12")}:                 "",
 		{"vips", a("10.0.1.2")}:                              "jump b2",
 		{"backends", a("10.0.1.2") + " . 0"}:                 a("10.0.1.11"),
-		{"backends", a("10.0.1.2") + " . 1"}:                 a("10.0.1.13"),
+		{"backends", a("10.0.1.2") + " . 65536"}:             a("10.0.1.13"),
 		{"draining", a("10.0.1.12")}:                         a("10.0.1.11"),
 	}
 	got := planIPv6(parsed, o, testUnderlay, IPv6Host{HasClients: true}).Router

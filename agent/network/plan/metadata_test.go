@@ -10,7 +10,7 @@ import (
 )
 
 // cloudRule is the syntax of the rules in the chain cloud_services.
-var cloudRule = regexp.MustCompile(`^ip daddr (.+?)(?: (tcp|udp|meta l4proto { tcp, udp } th) dport (.+?))? (return|counter name metadata reject with icmp admin-prohibited)$`)
+var cloudRule = regexp.MustCompile(`^ip daddr (.+?)(?: (tcp|udp|meta l4proto { tcp, udp } th) dport (.+?))? (return|counter name metadata reject with icmp type admin-prohibited)$`)
 
 // refuses evaluates the chain cloud_services for a packet, without sending one.
 func refuses(t *testing.T, destination, protocol string, port int) bool {

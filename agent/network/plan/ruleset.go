@@ -21,7 +21,8 @@ var (
 // namespace.
 type Ruleset struct {
 	Family string // "ip" or "ip6"
-	// Rules declares the sets, maps and chains, in nft's syntax. Empty: there is no table.
+	// Rules declares the sets, maps and chains, in nft's syntax. Empty: there is no table. It can be the text of several files,
+	// each with a block that begins with the line "table FAMILY skep {" and ends with the line "}".
 	Rules string
 	// Balancers contains the names of the chains that choose a backend, see balancer.
 	Balancers map[string]none
@@ -52,26 +53,40 @@ func (r Ruleset) balancer(kind string, n int) string {
 	return name
 }
 
+// A Balancer is a chain that puts one of its slots into the mark of a packet, at random, and goes to the chain Next. That
+// chain leads the connection to the backend in the slot.
+type Balancer struct {
+	Slots int
+	Next  string
+}
+
+// BalancerNamed returns the balancer for a name in [Ruleset.Balancers].
+func BalancerNamed(name string) Balancer {
+	slots, _ := strconv.Atoi(name[1:]) // balancer has made the name
+	if strings.HasPrefix(name, PortBalancer) {
+		return Balancer{slots, "use_port_backend"}
+	}
+	return Balancer{slots, "use_backend"}
+}
+
 // preparedBalancers is the number of successive balancers for ports that a ruleset has together.
 const preparedBalancers = 16
 
 // balancerGroup names the balancers that a ruleset has together with the given one, see prepareBalancers.
 func balancerGroup(name string) string {
-	text, is := strings.CutPrefix(name, PortBalancer)
-	if n, err := strconv.Atoi(text); is && err == nil {
-		return fmt.Sprint(PortBalancer, " group ", n/preparedBalancers)
+	if strings.HasPrefix(name, PortBalancer) {
+		return fmt.Sprint(PortBalancer, " group ", BalancerNamed(name).Slots/preparedBalancers)
 	}
 	return name
 }
 
-// prepareBalancers adds balancers for ports that have a few backends more or less. nft 1.0.6 cannot add
-// one to an existing table, so each new one makes it load the whole table again.
+// prepareBalancers adds balancers for ports that have a few backends more or less. A packet that is in the rules
+// during a change can see the new elements, but the kernel shows it a new chain without rules.
 func (r Ruleset) prepareBalancers() {
 	groups := map[int]none{0: {}}
 	for name := range r.Balancers {
-		if text, is := strings.CutPrefix(name, PortBalancer); is {
-			n, _ := strconv.Atoi(text) // balancer has made the name
-			groups[n/preparedBalancers] = none{}
+		if strings.HasPrefix(name, PortBalancer) {
+			groups[BalancerNamed(name).Slots/preparedBalancers] = none{}
 		}
 	}
 	for group := range groups {

@@ -2,7 +2,9 @@ package router
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os/exec"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -11,15 +13,14 @@ import (
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
-	"github.com/skep-project/skep/internal/nftversion"
 )
 
 // Fault returns why this host cannot connect containers to networks, in one sentence. It returns
 // nil if it can, with or without encryption. It tries the links and rules in a network namespace of
 // their own, so the host stays as it is.
 func Fault(ctx context.Context) error {
-	if err := nftversion.CheckProgram(ctx); err != nil {
-		return err
+	if _, err := exec.LookPath("nft"); err != nil {
+		return errors.New("the program nft is missing: install the package nftables")
 	}
 	return netns.DoNew(func() error {
 		k, err := netlink.NewHandle(unix.NETLINK_ROUTE)

@@ -101,7 +101,7 @@ func install(s *fixture.Stage) {
 		"-rw-r--r-- root /usr/lib/systemd/system/skep.service\n",
 		"-rw-r----- root /etc/default/skep\n",
 		"drwx------ root /var/lib/skep\n")
-	s.Must("d1", "dpkg-query -W -f '${Recommends}' skep", "nftables (>= 1.0.6)")
+	s.Must("d1", "dpkg-query -W -f '${Recommends}' skep", "nftables (>= 0.9.8)")
 	if changed := s.Must("d1", "dpkg --verify skep"); changed != "" {
 		s.Errorf("installed files differ from the package:\n%s", changed)
 	}
