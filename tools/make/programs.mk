@@ -112,6 +112,8 @@ TRAEFIK     := $(CACHE)/traefik-3.7.1/traefik
 VAULT       := $(CACHE)/vault-1.21.4/vault
 # SeaweedFS, a store of the CSI driver for tests. It needs micromamba too.
 WEED        := $(CACHE)/seaweedfs-4.18/weed
+# The directory with the oldest nft that Skep supports.
+OLD_NFT     := $(call cached,old-nft,tools/old-nft.sh)
 # A root directory with Wine.
 WINE        := $(call cached,wine,tools/wine.sh)
 
@@ -151,6 +153,9 @@ $(DOCKERODE)/.done:
 	@mkdir -p $(@D) && cp tools/dockerclients/dockerode/package*.json $(@D)
 	cd $(@D) && npm ci --ignore-scripts --omit=optional --no-audit --no-fund
 	@touch $@
+
+$(OLD_NFT)/nft:
+	tools/old-nft.sh $(@D)
 
 $(WINE)/.done:
 	@tools/packages.sh mmdebstrap=mmdebstrap

@@ -1,6 +1,6 @@
 # The checks and suites of tests. Each runs alone too; tiers.mk combines them.
 
-.PHONY: lint proto-lint proto-current mod-current workflow-lint cross verify alerts quick machine invariants unit race unit-code unit-machine \
+.PHONY: lint proto-lint proto-current mod-current workflow-lint cross verify alerts quick machine old-nft invariants unit race unit-code unit-machine \
 	race-build conditions sim virtualtime cli released security browser lab-programs lab-releases lab-test quorum windows-programs wine-test soak-short bench-short fuzz fuzz-short
 
 # Each phase stores its times and results here.
@@ -77,6 +77,9 @@ quick: $(GOTESTSUM)
 machine: build runtime $(GOTESTSUM) ## the unit tests that use containers, the kernel or other programs (as root)
 	$(call phase,unit tests that use the machine,$(call gotest,machine) -p 3 -tags lab -count=1 $(MACHINE_UNITS))
 
+old-nft: as-root $(OLD_NFT)/nft $(GOTESTSUM) ## the tests of container networks with nftables 0.9.8 (as root)
+	$(call phase,networks with the oldest nft,PATH="$(OLD_NFT):$$PATH" $(call gotest,old-nft) -count=1 $(addprefix ./agent/network/,. nftables router check))
+
 # The linter does not see the files with this tag, so "go test" runs all analyzers of "go vet".
 invariants: $(GOTESTSUM)
 	$(call phase,invariants,$(call gotest,invariants) -vet=all -tags invariants ./manager/store)
@@ -134,6 +137,7 @@ lab-programs: packages build runtime bin/csidriver $(BUNDLE) $(NFPM) $(RCLONE) $
 
 # golab is gotest in the environment in which tests find the programs.
 golab = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_RCLONE=$(RCLONE) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) \
+	SKEP_OLD_NFT=$(OLD_NFT) \
 	SKEP_TRAEFIK=$(TRAEFIK) SKEP_VAULT=$(VAULT) SKEP_LEGO=$(LEGO) SKEP_PEBBLE=$(PEBBLE) SKEP_WEED=$(WEED) \
 	SKEP_PROMETHEUS=$(PROMETHEUS) SKEP_PROMTOOL=$(PROMTOOL) \
 	SKEP_DOCKERODE=$(DOCKERODE) SKEP_WINE=$(WINE) SKEP_WINDOWS=$(CURDIR)/bin/windows $(gotest) -tags lab -count=1

@@ -43,7 +43,7 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 
 # --- make test-long ---
 
-LONG_PARTS := race race-machine fuzz histories faults networks upgrade clients ctl-machine programs backups cluster-volumes production lab
+LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production lab
 
 # A part runs its targets, and then its suites on lab hosts, one at a time.
 race_TARGETS         := unit-code
@@ -53,6 +53,8 @@ histories_TARGETS    := sim virtualtime
 faults_TARGETS       := soak-short bench-short cross
 faults_SUITES        := ./integration/lab/quorum ./integration/lab/membership ./integration/security
 networks_SUITES      := ./integration/lab/networks
+hosts_TARGETS        := old-nft
+hosts_SUITES         := ./integration/lab/hosts
 upgrade_TARGETS      := lab-releases
 upgrade_SUITES       := ./integration/lab/upgrade
 clients_TARGETS      := $(CLIENTS)/traefik $(DOCKERODE)/.done $(TRAEFIK) $(VAULT) $(LEGO) $(PEBBLE)
@@ -92,7 +94,7 @@ test-long-%:
 long-suites: lab-programs
 	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
 
-lab-long: $(addprefix test-long-,histories faults networks upgrade clients ctl-machine programs backups cluster-volumes production lab) ## the parts of test-long with whole nodes (as root)
+lab-long: $(addprefix test-long-,histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production lab) ## the parts of test-long with whole nodes (as root)
 
 # --- make changed ---
 
