@@ -149,7 +149,7 @@ func TestAFloatingAddressRefusesThePortsThatOtherProgramsTranslate(t *testing.T)
 	p := newPublication(t)
 	keepFloating(p.h1, p.h2, p.h3)
 	serveOn(t, p.h1.kernel, "other", "10.99.0.11:99")
-	const likeDocker = `table ip other { chain in { type nat hook prerouting priority dstnat;
+	const likeDocker = `table ip other { chain incoming { type nat hook prerouting priority dstnat;
 		fib daddr type local tcp dport 2377 dnat to 10.99.0.11:99; }; }`
 	must(t, p.h1.kernel.Do(func() error { return networktest.Nft(t.Context(), likeDocker) }))
 	p.Floating = map[string][]uint32{"10.99.0.100": {1}}

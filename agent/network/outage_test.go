@@ -62,7 +62,7 @@ func TestAKeyChangeWithoutManagersResetsNothing(t *testing.T) {
 	nft := func(commands string) {
 		must(t, b.h1.kernel.Do(func() error { return networktest.Nft(t.Context(), commands) }))
 	}
-	nft("table ip cut { chain in { type filter hook input priority 0; ip saddr 10.99.0.12 drop; }; }")
+	nft("table ip cut { chain incoming { type filter hook input priority 0; ip saddr 10.99.0.12 drop; }; }")
 	p.useKey(t)
 	b.awaitNodes(t, 1, 1)
 	w.cutOff(b.h3)

@@ -38,6 +38,6 @@ func TestARouterIsOnStandbyOnlyWithoutNetworksAndWhileItsNeighborAnswers(t *test
 	h1.awaitStandby(false, "with a network")
 	set(3)
 	h1.awaitStandby(true, "after the network has ended")
-	h2.shell("nft 'table ip wall { chain in { type filter hook input priority 0; policy drop; }; }'")
+	h2.shell("nft 'table ip wall { chain incoming { type filter hook input priority 0; policy drop; }; }'")
 	h1.awaitStandby(false, "with a silent neighbor")
 }

@@ -119,7 +119,7 @@ func TestAProcessOfTheHostGetsTheUDPClientsOfAFormerPort(t *testing.T) {
 			p := newPublication(t)
 			p.only(t, p.t2)
 			serveUDP(t, p.c2)
-			const otherNAT = "table ip other { chain out { type nat hook postrouting priority srcnat; ip saddr 192.0.2.0/24 masquerade; }; }"
+			const otherNAT = "table ip other { chain outgoing { type nat hook postrouting priority srcnat; ip saddr 192.0.2.0/24 masquerade; }; }"
 			must(t, p.h1.kernel.Do(func() error { return networktest.Nft(t.Context(), otherNAT) })) // the kernel continues to translate
 			ask := p.udpClient(t, "10.99.0.11:5353")
 			answersSoon(t, ask, "c2")

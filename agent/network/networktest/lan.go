@@ -147,7 +147,7 @@ table inet firewalld {
 		iifname "lo" accept
 		ct state invalid drop
 		jump filter_FORWARD_ZONES
-		reject with icmpx admin-prohibited
+		reject with icmpx type admin-prohibited
 	}
 	chain filter_FORWARD_ZONES {
 		%s
