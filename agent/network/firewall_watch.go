@@ -2,9 +2,7 @@ package network
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"os"
 	"time"
 )
 
@@ -16,60 +14,22 @@ type firewallWatch struct {
 	// program that changes its rules all the time does not delay the repair of the tables "skep".
 	own, foreign pacedLook
 
-	subscription subscription  // nil: none
-	ended        chan struct{} // closed when the goroutine that reads subscription has ended
-	failing      bool          // the last attempt to subscribe has failed
+	eventReader
 }
 
-// A subscription is the result of Router.Subscribe.
-type subscription interface {
-	Forward(own, foreign chan<- struct{}) error
-	Close()
-}
-
-// watchFirewall subscribes to the events while the host has rules, and again if the subscription has failed. Without a
-// subscriber, the kernel saves the work for the events.
+// watchFirewall subscribes to the events while the host has rules. Without a subscriber, the kernel saves the work for the events.
 func (m *Manager) watchFirewall(ctx context.Context) {
 	w := &m.firewall
-	select {
-	case <-w.ended:
-		w.stop()
-	default:
-	}
-	if !m.router.HasHostRules() || m.cfg.withoutEvents {
-		w.stop()
-		return
-	}
-	if w.subscription != nil {
-		return
-	}
-	warn := func(err error) {
-		m.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot watch the host's firewall, so a reload can close published ports for 5 s; will retry", slog.Any("err", err))
-	}
-	events, err := m.router.Subscribe()
-	if err != nil && !w.failing {
-		warn(err)
-	}
-	if w.failing = err != nil; w.failing {
-		return
-	}
-	ended := make(chan struct{})
-	w.subscription, w.ended = events, ended
-	go func() {
-		defer close(ended)
-		if err := events.Forward(w.own.events, w.foreign.events); !errors.Is(err, os.ErrClosed) {
-			warn(err)
+	subscribe := func() (subscription, error) {
+		s, err := m.router.Subscribe()
+		if err != nil {
+			return subscription{}, err
 		}
-	}()
-}
-
-// stop ends the subscription, if there is one, and waits for its goroutine.
-func (w *firewallWatch) stop() {
-	if w.subscription != nil {
-		w.subscription.Close()
-		<-w.ended
-		w.subscription, w.ended = nil, nil
+		return subscription{forward: func() error { return s.Forward(w.own.events, w.foreign.events) }, close: s.Close}, nil
 	}
+	w.keep(m.router.HasHostRules() && !m.cfg.withoutEvents, subscribe, func(err error) {
+		m.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot watch the host's firewall, so a reload can close published ports for 5 s; will retry", slog.Any("err", err))
+	})
 }
 
 // lookAtOwnRules reports whether the host's rules need an update. That update counts as a part of the look, so Run ends the look.

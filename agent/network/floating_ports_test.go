@@ -157,7 +157,7 @@ func TestACheckFindsThatTheRouteOfTheAliasesIsMissing(t *testing.T) {
 	e := newEdge(t)
 	e.apply()
 	networktest.Eventually(t, func() error { // the daemon can repair the route before the check
-		must(t, e.h3.kernel.RouteDel(&netlink.Route{Dst: netns.IPNet(plan.Aliases)}))
+		must(t, e.h3.kernel.RouteDel(&netlink.Route{Table: syscall.RT_TABLE_LOCAL, Dst: netns.IPNet(plan.Aliases)}))
 		resp, err := e.h3.manager.Check(t.Context(), &localv1.CheckNetworkRequest{})
 		if got, want := fmt.Sprint(resp.GetFaults()), "the host's route to 169.254.77.128/25 is missing"; !strings.Contains(got, want) {
 			return fmt.Errorf("got %s, %w; want %q", got, err, want)

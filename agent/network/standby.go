@@ -5,7 +5,8 @@ package network
 // would take a quarter of its CPU time. The first task, or a probe without an answer, ends the standby. Only Run may call it.
 func (m *Manager) isOnStandby() bool {
 	s, _, _ := m.current()
-	if s == nil || m.failed != nil || m.firewall.subscription == nil {
+	hasEvents := m.firewall.isSubscribed() && m.routing.isSubscribed()
+	if s == nil || m.failed != nil || !hasEvents {
 		return false
 	}
 	objects := len(s.Networks) + len(s.Services) + len(s.Tasks) + len(s.Floating)

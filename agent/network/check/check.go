@@ -1,12 +1,13 @@
 // Package check explains in sentences why the packets of containers do not arrive, for "ctl network check".
 //
 // [New] answers what the state alone shows. If [Inspection.NeedsKernel], pass the plan and an [Observation] to
-// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.Ping] and [Inspection.Response].
+// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.Ping], [Inspection.ProbeHost] and [Inspection.Response].
 //
 // Package router reads the kernel and corrects the differences.
 //
 // Invariants:
-//   - A check changes nothing. It only sends pings between containers.
+//   - A check changes nothing. It only sends pings between containers, and connects from the host to its router. It connects to a
+//     service only to confirm a fault.
 //   - A response names the parts of the way that the check has not examined.
 package check
 
@@ -52,6 +53,10 @@ type Inspection struct {
 	faults []fault
 	// pinged contains the tasks whose pings had a result: an answer or a fault.
 	pinged map[id.ID]bool
+	// hostIsComplete is true if no difference from the plan keeps packets from passing the host.
+	hostIsComplete bool
+	// uncheckedRoutes contains what ProbeHost could not decide.
+	uncheckedRoutes []string
 }
 
 // New finds out what the state alone answers. attached contains the tasks of this node that have a namespace. It
@@ -81,6 +86,7 @@ func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[ove
 		i.reason = have.withoutIPv6(i.destination)
 	}
 	i.faults = faultsOf(i.state, want, have, time.Now())
+	i.hostIsComplete = !slices.ContainsFunc(i.faults, func(f fault) bool { return f.node == 0 && !f.address.IsValid() })
 	i.faults = append(i.faults, silenceFaults(i.state, silent, i.faults, time.Now())...)
 	if i.from == "" {
 		if reason := have.withoutIPv6(destination{}); reason != "" && len(i.state.IPv6Subnets()) > 0 {
@@ -130,7 +136,7 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 func (i *Inspection) Response() *localv1.CheckNetworkResponse {
 	if i.from == "" {
 		own := slices.DeleteFunc(slices.Clone(i.faults), func(f fault) bool { return slices.Contains(i.down, uint32(f.node)) })
-		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(own), Unchecked: i.uncheckedOfNode()}
+		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(own), Unchecked: append(i.uncheckedOfNode(), i.uncheckedRoutes...)}
 		if i.state.Self != 0 {
 			out.Encryption, out.Port = encryptionOf(i.state, i.have), uint32(i.state.Port)
 		}

@@ -29,6 +29,9 @@ type Observation struct {
 	Settings []Setting
 	// Unrouted contains the aliases of floating addresses that the host does not route to its router, see [plan.Aliases].
 	Unrouted []netip.Prefix
+	// Address is the one at which other nodes reach the host, and StandIns are those of the plan.
+	Address  netip.Addr
+	StandIns plan.StandIns
 	// RouterConnections and HostConnections are those that the kernel tracks in each namespace.
 	RouterConnections, HostConnections Connections
 	// The tables of the router and the host, and how they would be with the rules of the plan.

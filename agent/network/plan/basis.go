@@ -42,7 +42,14 @@ func (b *Basis) Plan() Plans {
 	p := Plans{o, planIPv6(s, o, b.Underlay, b.IPv6)}
 	b.addTeams(&p, s)
 	p.addHosts(s, b.Underlay)
+	p.addWayThroughHost(b.Underlay)
 	return p
+}
+
+// addWayThroughHost adds the rules with which the host routes and probes the connections to published ports.
+func (p *Plans) addWayThroughHost(u Underlay) {
+	p.addStandIns(u.StandIns)
+	p.addProbe()
 }
 
 // HasHostOf reports whether packets leave and reach the host in the same way for both.
@@ -99,6 +106,8 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 	before.IPv6, after.IPv6 = planIPv6(was, before.IPv4, b.Underlay, b.IPv6), planIPv6(is, after.IPv4, next.Underlay, next.IPv6)
 	b.addTeams(&before, was)
 	next.addTeams(&after, is)
+	before.addWayThroughHost(b.Underlay)
+	after.addWayThroughHost(next.Underlay)
 	return before, after, nil
 }
 

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/agent/network/networktest"
@@ -9,11 +10,11 @@ import (
 func TestARouterHasTheRulesForTeamsOnlyFromItsFirstTaskOfOne(t *testing.T) {
 	s, _ := networktest.Example()
 	b := Basis{State: networktest.Parse(t, s.StateOf(1))}
-	if p := b.Plan(); p.IPv4.Router.Rules != routerRules || p.IPv6.Router.Rules != routerIPv6Rules {
+	if p := b.Plan(); strings.Contains(p.IPv4.Router.Rules, teamRules) || strings.Contains(p.IPv6.Router.Rules, teamIPv6Rules) {
 		t.Error("a router without teams has additional rules")
 	}
 	b.HadTeams = true
-	if b.Plan().IPv4.Router.Rules != routerRules+teamRules {
+	if !strings.Contains(b.Plan().IPv4.Router.Rules, teamRules) {
 		t.Error("the rules change after the last task of a team")
 	}
 }

@@ -49,7 +49,7 @@ const tcpTimeoutClose = "netfilter/nf_conntrack_tcp_timeout_close"
 // apply compares all objects of the kernel with the plan, and corrects them. It returns the result for each connected task.
 func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, error) {
 	s := c.avoiding
-	r.ipv6Err, r.tunnelErr = nil, nil
+	r.ipv6Err, r.tunnelErr, r.copiesErr = nil, nil, nil
 	if !s.NeedsRouter() {
 		return nil, r.Remove(ctx)
 	}
@@ -71,14 +71,12 @@ func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, err
 	if err != nil {
 		return nil, err
 	}
+	if u.StandIns, err = r.prepareRouting(ctx, host, s); err != nil { // before the rules that use the routes
+		return nil, err
+	}
 	next := &plan.Basis{State: s, Attached: c.Attached, Key: r.key, Underlay: u, IPv6: clients, HadTeams: r.hadTeams}
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
-	}
-	if len(s.Floating) > 0 { // before the rules that use the route
-		if err := host.routeAliases(plan.Aliases, plan.RouterAddress.Addr()); err != nil {
-			return nil, err
-		}
 	}
 	return r.correct(ctx, c, host, router, next, closed)
 }

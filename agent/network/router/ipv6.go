@@ -365,7 +365,7 @@ func (r *Router) admitIPv6Clients(host, router *kernel) error {
 	return errors.Join(
 		host.NeighSet(netlinkNeighbour(next, overlay.HardwareAddr(inner.Attrs().HardwareAddr), outer.Attrs().Index)),
 		host.RouteReplace(loopback),
-		host.routeAliases(containerip.ToIPv6Prefix(plan.Aliases), next.Address),
+		r.routeToRouter(host, containerip.ToIPv6Prefix(plan.RouterAddress), containerip.ToIPv6Prefix(plan.Aliases), containerip.ToIPv6Prefix(plan.StandInRange)),
 		host.Do(func() error { return forwardIPv6(r.cfg.files()) }),
 	)
 }

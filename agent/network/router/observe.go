@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -82,12 +84,17 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	}
 	have.Links = map[string]int{}
 	observeLink(have, link)
-	if err := host.observeAliases(have, s, link, plan.Aliases); err != nil {
+	if err := host.observeAliases(have, s, plan.Aliases); err != nil {
 		return want, err
 	}
 	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err
 	}
+	routing, err := r.planRouting(ctx, host, slices.Collect(maps.Keys(s.Floating)))
+	if err != nil {
+		return want, err
+	}
+	u.StandIns, have.StandIns, have.Address = routing.standIns, routing.standIns, u.Address
 	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, HadTeams: r.hadTeams}
 	if !r.supportsIPv6(ctx) {
 		return basis.Plan().IPv4, host.Do(func() error { return observeHostTables(ctx, have, "ip") })
@@ -98,7 +105,7 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	all := basis.Plan()
 	want, have.WantIPv6 = all.IPv4, all.IPv6
 	if have.WantIPv6.Host.Rules != "" {
-		if err := host.observeAliases(have, s, link, containerip.ToIPv6Prefix(plan.Aliases)); err != nil {
+		if err := host.observeAliases(have, s, containerip.ToIPv6Prefix(plan.Aliases)); err != nil {
 			return want, err
 		}
 	}

@@ -3,7 +3,8 @@
 // A router is a network namespace with a link to every container, a link to the host, and a VXLAN link to the routers of
 // the other nodes. Routes lead to the containers, and an nftables table decides who can connect to whom. Unless the operator
 // has turned it off, the VXLAN packets go through WireGuard, in the kernel or in the process of package tunnel. The host sends
-// connections to published ports to its router, which forwards them to a container on any node.
+// connections to published ports to its router, which forwards them to a container on any node. The answers follow the host's own
+// routing rules, see host_routing.go. [RoutingProblems] lists the cases in which they cannot.
 //
 // Each change has three steps. [Router.Update] reads how packets leave the host, asks package plan for the objects, and
 // changes links, routes and rules. [Router.Complete] follows when the waiting containers have their results, and
@@ -112,6 +113,13 @@ type Router struct {
 	ipv6Failed      time.Time
 	// ipv6Err is why the last apply has failed over IPv6. Connections over IPv4 do not depend on that.
 	ipv6Err error
+	// routing is what the last apply has relied on and added in the host's routes and routing rules; nil: nothing.
+	routing *hostRouting
+	// copiesErr is why the last apply could not copy the host's routing rules.
+	copiesErr error
+	// acceptsStandIns is true if the kernel has accepted the rules for stand-ins. standInsFailed is the time of the last failure.
+	acceptsStandIns bool
+	standInsFailed  time.Time
 	// tunnelErr is the result of TunnelError.
 	tunnelErr error
 	// hasIPv6 is true if containers of this host can have IPv6 addresses.
@@ -230,7 +238,7 @@ func (r *Router) Remove(ctx context.Context) error {
 	r.Close()
 	r.cleanups = nil
 	r.ready, r.udpPorts, r.hostSettings, r.firewall, r.unrecorded = nil, nil, nil, nftables.Firewall{}, 0
-	r.floatingUDPPorts = nil
+	r.floatingUDPPorts, r.routing = nil, nil
 	host, err := openKernel(r.cfg.HostNamespace)
 	if err != nil {
 		return err
@@ -240,6 +248,9 @@ func (r *Router) Remove(ctx context.Context) error {
 		return errors.Join(stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), routerException.Remove(ctx))
 	})
 	if err != nil {
+		return fmt.Errorf("remove the container network from the host: %w", err)
+	}
+	if err := host.Do(deleteCopies); err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
 	}
 	if err := host.deleteHostFlows(nil, nil, nil); err != nil {

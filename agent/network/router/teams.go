@@ -55,6 +55,9 @@ func (k *kernel) localPrefixes(s *state.State) ([]netip.Prefix, error) {
 	}
 	found := []netip.Prefix{plan.HostAddress.Masked()}
 	for _, r := range routes {
+		if r.Type == unix.RTN_UNICAST { // for example those of routeToRouter
+			continue
+		}
 		p := prefixOf(r.Dst)
 		// The router forwards no packet to the other IPv6 addresses, and they change with the links.
 		if a := p.Addr(); a.Is4() || a.IsGlobalUnicast() && !containerip.IPv6Prefix.Contains(a) {

@@ -148,6 +148,7 @@ func (r *Router) observeClients(next *plan.Basis) error {
 	}
 	// Only prepareHost changes it, and only for other links.
 	now.RouterOnly = next.Underlay.RouterOnly
+	now.StandIns = next.Underlay.StandIns // see RoutingDiffers
 	next.Underlay = now
 	next.IPv6, err = r.findIPv6Clients(host)
 	return err
