@@ -116,15 +116,17 @@ func TestPortsAnswerBesideTheRoutingRulesOfTheHost(t *testing.T) {
 		if err := s.Hosts["m1"].Install(s.Ctx, "systemd"); err != nil {
 			s.Fatal(err)
 		}
-		s.Must("m1", routedNetworkd+"start_networkd")
+		s.startNetworkd("1")
 		s.client(routedSecond+":8080", "web")
 		if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {
 			s.Fatal(err)
 		}
-		s.Must("m1", routedNetworkd+"ip rule add priority 77 from 203.0.113.77 table 77 && stop_networkd && start_networkd")
-		s.Until("m1", "ip rule show priority 77", "")
+		s.Must("m1", "ip rule add priority 77 from 203.0.113.77 table 77")
+		s.stopNetworkd()
+		s.startNetworkd("2")
+		s.Until("m1", "ip rule show priority 77", "") // it deletes the rules of others
 		s.client(routedSecond+":8080", "web")
-		s.Must("m1", routedNetworkd+"stop_networkd")
+		s.stopNetworkd()
 		if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
 			s.Fatal(err)
 		}
@@ -138,15 +140,19 @@ func TestPortsAnswerBesideTheRoutingRulesOfTheHost(t *testing.T) {
 	})
 }
 
-// routedNetworkd defines the shell functions that start and stop systemd-networkd, which configures eth1 and its routing rule. With a
-// read-only /sys, it does not wait for udev.
-const routedNetworkd = `start_networkd() {
-	mkdir -p /run/systemd/network
-	id systemd-network || useradd --system systemd-network
-	install -d -o systemd-network -g systemd-network /run/systemd/netif
-	printf '%s\n' '[Match]' Name=eth1 '[Network]' Address=` + routedSecond + `/24 '[Route]' Gateway=` + routedSecondGateway + ` Table=100 \
-		'[RoutingPolicyRule]' From=` + routedSecond + ` Table=100 Priority=100 >/run/systemd/network/eth1.network
-	setsid -f unshare --mount sh -c 'echo $$ >/tmp/networkd.pid; mount -o remount,bind,ro /sys; exec /lib/systemd/systemd-networkd' >/tmp/networkd.log 2>&1 </dev/null
+// startNetworkd starts systemd-networkd, which adds the routing rule for the second address. With a read-only /sys, it does not wait
+// for udev. It then configures the existing links before it has read the rules, so a new link must make it delete foreign rules.
+func (s routedStage) startNetworkd(link string) {
+	s.Helper()
+	s.Must("m1", `set -e; id systemd-network || useradd --system systemd-network
+mkdir -p /run/systemd/network; install -d -o systemd-network -g systemd-network /run/systemd/netif; rm -f /tmp/networkd.log
+printf '%s\n' '[Match]' 'Name=managed*' '[RoutingPolicyRule]' From=`+routedSecond+` Table=100 Priority=100 >/run/systemd/network/managed.network
+setsid -f unshare --mount sh -c 'echo $$ >/tmp/networkd.pid; mount -o remount,bind,ro /sys; exec /lib/systemd/systemd-networkd' >/tmp/networkd.log 2>&1 </dev/null`)
+	s.Until("m1", "cat /tmp/networkd.log", "Enumeration completed")
+	s.Must("m1", fmt.Sprintf("ip link add managed%s type veth peer name peer%[1]s && ip link set peer%[1]s up", link))
 }
-stop_networkd() { pid=$(cat /tmp/networkd.pid); kill $pid; tail --pid $pid -s 0.05 -f /dev/null; }
-`
+
+func (s routedStage) stopNetworkd() {
+	s.Helper()
+	s.Must("m1", "pid=$(cat /tmp/networkd.pid) && kill $pid && tail --pid $pid -s 0.05 -f /dev/null")
+}
