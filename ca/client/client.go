@@ -269,8 +269,14 @@ func (j Join) handshake(ctx context.Context, remote string) (*tls.Conn, *pinVeri
 	if errors.Is(err, ca.ErrClock) {
 		err = j.addClockDifference(ctx, remote, err)
 	}
+	if errors.Is(err, ErrUnreachable) { // the token has not been sent, so a new one would not help
+		err = rpc.Refuse(err, unreachableHint)
+	}
 	return conn, p, err
 }
+
+// unreachableHint also fits "no route to host" and "connection refused", which are the answers of firewalls that reject.
+const unreachableHint = `check the address, and that the manager's firewall opens its TCP port; "ctl host check" on the manager prints the command for that`
 
 // addClockDifference adds the difference between the local clock and the manager's to a validity
 // error, if the manager answers.
