@@ -55,6 +55,7 @@ var unfuzzed = map[string]string{
 	"agent/guard":                        "reads process ids from the kernel",
 	"manager/dispatch/netstate":          "reads addresses that package dispatch has validated, with net/netip",
 	"agent/network/nftables":             "reads the output of nft and iptables, which only root can change",
+	"agent/network/firewalld":            "reads the configuration of firewalld, which only root can change",
 	"agent/network/plan":                 "reads the names of chains that it has made itself",
 	"agent/network/router":               "reads sockets and its own index from the kernel",
 	"agent/volume":                       "reads its own files, which containers cannot reach",

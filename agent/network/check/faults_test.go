@@ -1,7 +1,6 @@
 package check
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"os/exec"
@@ -145,11 +144,6 @@ func TestCheckNamesSilentNodesOnce(t *testing.T) {
 func TestProblemsOfOtherFirewallsAreNamed(t *testing.T) {
 	k := networktest.NewLAN(t).Outside
 	for _, tt := range []struct{ name, table, want string }{
-		{"firewalld", fmt.Sprintf(networktest.Firewalld, ""), `the host refuses forwarded packets: the last rule of chain filter_FORWARD of table inet firewalld; run "` +
-			"firewall-cmd --permanent --new-zone=skep; firewall-cmd --permanent --zone=skep --change-interface=skep0; firewall-cmd --permanent --new-policy=skep-out; " +
-			"firewall-cmd --permanent --policy=skep-out --add-ingress-zone=skep; firewall-cmd --permanent --policy=skep-out --add-egress-zone=ANY; " +
-			`firewall-cmd --permanent --policy=skep-out --set-target=ACCEPT; firewall-cmd --reload"`},
-		{"the link has a zone of firewalld", fmt.Sprintf(networktest.Firewalld, `iifname "skep0" accept`), ""},
 		{"a policy", `table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }`, "the host drops forwarded packets: chain FORWARD of table ip filter has the policy drop"},
 		{"a last rule", `table ip filter { chain FORWARD { type filter hook forward priority 0; ip saddr 10.0.0.0/8 accept; counter log drop; }; }`,
 			"the host refuses forwarded packets: the last rule of chain FORWARD of table ip filter"},

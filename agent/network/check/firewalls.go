@@ -1,39 +1,19 @@
 package check
 
 import (
-	"errors"
 	"fmt"
-	"os/exec"
-	"strings"
 
+	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/nftables"
-	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/agent/network/state"
 )
 
 // refusalFaults returns why the firewalls of other programs refuse all packets of containers.
 func refusalFaults(findings []nftables.Finding) (faults []fault) {
 	for _, f := range findings {
-		var text string
-		switch f.Problem {
-		case nftables.DropsByPolicy:
-			text = fmt.Sprintf("the host drops forwarded packets: %s has the policy drop", f.Chain)
-		case nftables.RefusesByLastRule:
-			text = fmt.Sprintf("the host refuses forwarded packets: the last rule of %s", f.Chain)
-		case nftables.NoSafePlace:
-			text = fmt.Sprintf("the host refuses forwarded packets, and Skep cannot make an exception for containers: %s ends with a rule for all packets, "+
-				"and is called in more than one place; move that rule to the chains that call it", f.Chain)
-		case nftables.Unreadable:
-			text = fmt.Sprintf("the rules of legacy iptables cannot be read: %v", f.Err)
-			if errors.Is(f.Err, exec.ErrNotFound) {
-				text = fmt.Sprintf("the host has rules of legacy iptables, which may refuse forwarded packets, but no program %s to read them: install the package iptables", f.Chain.Legacy)
-			}
-		default:
-			continue
+		if !isBypass(f) {
+			faults = append(faults, fault{text: f.Describe(), outside: true, ipv6: f.Chain.Family == "ip6"})
 		}
-		if f.Chain.Table == nftables.FirewalldTable {
-			text += fmt.Sprintf(`; run "%s"`, firewalldCommands())
-		}
-		faults = append(faults, fault{text: text, outside: true, ipv6: f.Chain.Family == "ip6"})
 	}
 	return faults
 }
@@ -42,19 +22,15 @@ func refusalFaults(findings []nftables.Finding) (faults []fault) {
 // connection fails.
 func bypassFaults(findings []nftables.Finding) (faults []fault) {
 	for _, f := range findings {
-		var format string
-		switch f.Problem {
-		case nftables.RulesSkipped:
-			format = "rules in %s do not apply to containers and published ports, because Skep's own rules precede them; " +
-				"if that lasts longer than 5 seconds, see the daemon's log"
-		case nftables.RuleAfterCatchAll:
-			format = "a rule in %s does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule"
-		default:
-			continue
+		if isBypass(f) {
+			faults = append(faults, fault{text: f.Describe(), outside: true})
 		}
-		faults = append(faults, fault{text: fmt.Sprintf(format, f.Chain), outside: true})
 	}
 	return faults
+}
+
+func isBypass(f nftables.Finding) bool {
+	return f.Problem == nftables.RulesSkipped || f.Problem == nftables.RuleAfterCatchAll
 }
 
 // uncheckedRules returns what the check cannot know about the firewalls: whether they block what the operator wants to block.
@@ -73,15 +49,14 @@ func uncheckedRules(report nftables.Report) (parts []string) {
 	return parts
 }
 
-// firewalldCommands returns the commands that let containers reach the outside. The ports of the host stay closed to them.
-// firewall-cmd makes one change in each call.
-func firewalldCommands() string {
-	var commands strings.Builder
-	for _, change := range []string{
-		"--new-zone=skep", "--zone=skep --change-interface=" + plan.HostLink, "--new-policy=skep-out",
-		"--policy=skep-out --add-ingress-zone=skep", "--policy=skep-out --add-egress-zone=ANY", "--policy=skep-out --set-target=ACCEPT",
-	} {
-		commands.WriteString("firewall-cmd --permanent " + change + "; ")
+// firewalldFaults returns why firewalld refuses all connections of containers to the outside, or all those to published ports.
+func firewalldFaults(s *state.State, status firewalld.Status) (faults []fault) {
+	if status.Err != nil {
+		faults = append(faults, fault{text: "firewalld can keep containers from reaching other machines: " + status.Err.Error(), outside: true})
 	}
-	return commands.String() + "firewall-cmd --reload"
+	if status.Rules.IsStrict && !status.Rules.HasForwardPorts && s.HasPorts() {
+		faults = append(faults, fault{text: "firewalld rejects all connections to published ports, because /etc/firewalld/firewalld.conf has StrictForwardPorts=yes; " +
+			"set it to no, or add a forward port for each published port", outside: true})
+	}
+	return faults
 }

@@ -15,6 +15,7 @@ const maxNames = 5
 
 const (
 	uncheckedZone    = "whether firewalld lets containers reach the outside: the zone of the link " + plan.HostLink + " decides that"
+	uncheckedStrict  = "whether firewalld has a forward port for each published port, which it needs with StrictForwardPorts=yes"
 	uncheckedOutside = `the way from this host to the address, and single rules of other firewalls: try a connection with "ctl exec"`
 	uncheckedIPv6    = "whether packets over IPv6 arrive at other nodes: the pings use IPv4"
 )
@@ -40,8 +41,11 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 	if len(i.want.Tunnels) > 0 && len(i.state.IPv6Subnets()) > 0 {
 		parts = append(parts, uncheckedIPv6)
 	}
-	if i.have.Firewalls.HasZone {
+	if i.have.Firewalld.ChosenZone != "" {
 		parts = append(parts, uncheckedZone)
+	}
+	if i.have.Firewalld.Rules.HasForwardPorts && i.state.HasPorts() {
+		parts = append(parts, uncheckedStrict)
 	}
 	return append(parts, uncheckedRules(i.have.Firewalls)...)
 }
@@ -51,7 +55,7 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 func (i *Inspection) uncheckedOfConnection() (parts []string) {
 	d := i.destination
 	if d.outside && len(d.tasks) == 0 {
-		if i.have.Firewalls.HasZone {
+		if i.have.Firewalld.ChosenZone != "" {
 			parts = append(parts, uncheckedZone)
 		}
 		return append(parts, uncheckedOutside)

@@ -136,20 +136,15 @@ func NoFiles(dir string) error {
 	})
 }
 
-// Firewalld is a part of the table of firewalld. Its chain has the policy accept, and its last rule refuses all
-// packets that the zones do not accept. The argument of the format is the rules for zones.
-const Firewalld = `
-table inet firewalld {
-	chain filter_FORWARD {
+// LastRule is a firewall whose chain has the policy accept, and whose last rule refuses all new connections that the host
+// would forward.
+const LastRule = `
+table inet filter {
+	chain forward {
 		type filter hook forward priority filter + 10; policy accept;
 		ct state { established, related } accept
 		ct status dnat accept
-		iifname "lo" accept
 		ct state invalid drop
-		jump filter_FORWARD_ZONES
-		reject with icmpx type admin-prohibited
-	}
-	chain filter_FORWARD_ZONES {
-		%s
+		reject with icmpx admin-prohibited
 	}
 }`

@@ -3,6 +3,8 @@ package nftables
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os/exec"
 	"slices"
 )
 
@@ -11,7 +13,7 @@ import (
 // Docker, ufw and many hand-written firewalls make the host refuse forwarded packets that no rule accepts. A rule in the table
 // of this package cannot change that, so each such chain gets two rules that accept the packets from and to the link. They
 // come after all specific rules and before the default, so whatever the operator has blocked stays blocked. They never apply
-// to packets for the host itself.
+// to packets for the host itself. The tables of firewalld get no rules, see package firewalld.
 //
 // All methods act on the network namespace of the calling thread.
 type Exception struct {
@@ -22,14 +24,14 @@ type Exception struct {
 
 // Add puts the rules in their place in nftables and in legacy iptables.
 func (e Exception) Add(ctx context.Context) error {
-	_, err := e.AcceptForwarded(ctx)
+	_, err := e.AcceptForwarded()
 	_, legacyErr := e.AcceptLegacy(ctx)
 	return errors.Join(err, legacyErr)
 }
 
 // Remove deletes the rules.
 func (e Exception) Remove(ctx context.Context) error {
-	_, err := e.editNftables(ctx, (*foreignTable).removal)
+	_, err := e.editNftables((*foreignTable).removal)
 	return errors.Join(err, e.removeLegacy(ctx))
 }
 
@@ -78,6 +80,28 @@ type Finding struct {
 	Err error
 }
 
+// Describe returns the problem as one sentence for the operator.
+func (f Finding) Describe() string {
+	switch f.Problem {
+	case DropsByPolicy:
+		return fmt.Sprintf("the host drops forwarded packets: %s has the policy drop", f.Chain)
+	case RefusesByLastRule:
+		return fmt.Sprintf("the host refuses forwarded packets: the last rule of %s", f.Chain)
+	case NoSafePlace:
+		return fmt.Sprintf("the host refuses forwarded packets, and Skep cannot make an exception for containers: %s ends with a rule for all packets, "+
+			"and is called in more than one place; move that rule to the chains that call it", f.Chain)
+	case RulesSkipped:
+		return fmt.Sprintf("rules in %s do not apply to containers and published ports, because Skep's own rules precede them; "+
+			"if that lasts longer than 5 seconds, see the daemon's log", f.Chain)
+	case RuleAfterCatchAll:
+		return fmt.Sprintf("a rule in %s does not protect containers and published ports, because it follows a rule that refuses all packets; move it before that rule", f.Chain)
+	}
+	if errors.Is(f.Err, exec.ErrNotFound) {
+		return fmt.Sprintf("the host has rules of legacy iptables, which may refuse forwarded packets, but no program %s to read them: install the package iptables", f.Chain.Legacy)
+	}
+	return fmt.Sprintf("the rules of legacy iptables cannot be read: %v", f.Err)
+}
+
 // A Report describes how the firewalls of other programs treat the packets of a link.
 type Report struct {
 	Findings []Finding
@@ -85,14 +109,12 @@ type Report struct {
 	Filtering []Chain
 	// Passed contains the chains that refuse other forwarded packets by default, and accept these.
 	Passed []Chain
-	// HasZone is true if a zone of firewalld decides about these packets.
-	HasZone bool
 }
 
 // Inspect examines the firewalls of other programs, and changes nothing.
 func (e Exception) Inspect(ctx context.Context) (Report, error) {
-	report := Report{HasZone: e.hasZone(ctx)}
-	tables, err := e.readNftables(ctx)
+	var report Report
+	tables, err := e.readNftables()
 	for _, f := range legacyFirewalls {
 		table, err := f.read(ctx, e)
 		if err != nil {

@@ -111,8 +111,10 @@ func (e Exception) addComparison(rule *ruleParts, f field, value []byte) {
 		rule.links = append(rule.links, toLink)
 	case f == familyField && slices.Equal(value, []byte{unix.NFPROTO_IPV4}):
 		rule.onlyIPv4 = true
-	case f == familyField, f == protocolField:
+	case f == familyField:
 		rule.hasProtocol = true
+	case f == protocolField:
+		rule.hasProtocol, rule.excludesTCP = true, !slices.Equal(value, []byte{unix.IPPROTO_TCP})
 	default:
 		rule.addConditionIf(true)
 	}
@@ -124,12 +126,17 @@ func decodeImmediate(rule *ruleParts, data netns.Attributes) {
 		rule.addConditionIf(true)
 		return
 	}
-	value := attributesOf(attributesOf(data[unix.NFTA_IMMEDIATE_DATA])[unix.NFTA_DATA_VERDICT])
+	rule.verdict, rule.target = verdictOf(data[unix.NFTA_IMMEDIATE_DATA])
+}
+
+// verdictOf decodes a verdict, with the chain of a jump or a goto.
+func verdictOf(data []byte) (v verdict, target string) {
+	value := attributesOf(attributesOf(data)[unix.NFTA_DATA_VERDICT])
 	v, known := kernelVerdicts[int32(numberOf(value[unix.NFTA_VERDICT_CODE]))] //nolint:gosec // the kernel sends a signed number
 	if !known {
 		v = verdictUnknown
 	}
-	rule.verdict, rule.target = v, stringOf(value[unix.NFTA_VERDICT_CHAIN])
+	return v, stringOf(value[unix.NFTA_VERDICT_CHAIN])
 }
 
 // commentOf returns the comment in the user data of a rule. That is a list of a type, a length and a value; type 0 is the comment.

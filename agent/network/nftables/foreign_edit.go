@@ -1,7 +1,6 @@
 package nftables
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -24,8 +23,8 @@ var errKeepsChanging = errors.New("another program keeps changing nftables")
 
 // AcceptForwarded puts the rules in their place in nftables. It returns the newest generation of the rules of which it has seen
 // all: a firewall that starts can load its rules in several steps.
-func (e Exception) AcceptForwarded(ctx context.Context) (checked uint32, err error) {
-	checked, err = e.editNftables(ctx, (*foreignTable).correction)
+func (e Exception) AcceptForwarded() (checked uint32, err error) {
+	checked, err = e.editNftables((*foreignTable).correction)
 	if errors.Is(err, errKeepsChanging) {
 		return checked, nil // the generation is an old one, so the caller comes back
 	}
@@ -33,7 +32,7 @@ func (e Exception) AcceptForwarded(ctx context.Context) (checked uint32, err err
 }
 
 // editNftables makes edits until no table needs one, and returns the generation that it has read last.
-func (e Exception) editNftables(ctx context.Context, editOf func(*foreignTable) edit) (checked uint32, err error) {
+func (e Exception) editNftables(editOf func(*foreignTable) edit) (checked uint32, err error) {
 	isUnchanged := func() bool {
 		now, err := generation()
 		return err == nil && now == checked
@@ -42,7 +41,7 @@ func (e Exception) editNftables(ctx context.Context, editOf func(*foreignTable) 
 		if checked, err = generation(); err != nil {
 			return 0, err
 		}
-		tables, err := e.readNftables(ctx)
+		tables, err := e.readNftables()
 		if err == nil {
 			err = e.commitEdits(tables, editOf, checked)
 		}

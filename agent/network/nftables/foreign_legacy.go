@@ -191,7 +191,7 @@ func (e Exception) parseLegacyRule(words []string, t *foreignTable) foreignRule 
 		case option == "-o" && value == e.Link:
 			rule.links = append(rule.links, toLink)
 		case option == "-p":
-			rule.hasProtocol = true
+			rule.hasProtocol, rule.excludesTCP = true, protocolNumber(value) != unix.IPPROTO_TCP
 		case option == "-m":
 			rule.addMatch(value, "")
 		case option == "--comment":

@@ -1,13 +1,10 @@
 package nftables
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -15,21 +12,15 @@ import (
 
 // This file reads the tables of other programs in nftables, which include those of iptables-nft.
 
-// FirewalldTable is the table of firewalld. Newer versions of firewalld let no other program change it.
-const FirewalldTable = "firewalld"
-
-// readNftables returns the tables of other programs that see forwarded packets. It leaves out the table of firewalld if a zone
-// decides about the link.
-func (e Exception) readNftables(ctx context.Context) ([]*foreignTable, error) {
+// readNftables returns the tables of other programs that see forwarded packets.
+func (e Exception) readNftables() ([]*foreignTable, error) {
 	ip, errIP := e.readFamily("ip", unix.NFPROTO_IPV4)
 	ip6, errIP6 := e.readFamily("ip6", unix.NFPROTO_IPV6)
 	inet, errInet := e.readFamily("inet", unix.NFPROTO_INET)
 	if err := errors.Join(errIP, errIP6, errInet); err != nil {
 		return nil, fmt.Errorf("read the rules of other firewalls: %w", err)
 	}
-	return slices.DeleteFunc(slices.Concat(ip, ip6, inet), func(t *foreignTable) bool {
-		return t.chains[0].Table == FirewalldTable && len(t.removal().clear) == 0 && e.hasZone(ctx)
-	}), nil
+	return slices.Concat(ip, ip6, inet), nil
 }
 
 // readFamily returns the tables of a family that have a chain at the forward hook, except the table of this package.
@@ -77,14 +68,4 @@ func (e Exception) readRules(t *foreignTable) error {
 		c.references--
 	}
 	return err
-}
-
-// hasZone reports whether the operator has given the link a zone of firewalld, which then decides about its packets.
-func (e Exception) hasZone(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
-	defer cancel()
-	rules, err := exec.CommandContext(ctx, "nft", "list", "table", "inet", FirewalldTable).Output()
-	return err == nil && slices.ContainsFunc(strings.Split(string(rules), "\n"), func(rule string) bool {
-		return strings.Contains(rule, fmt.Sprintf("%q", e.Link)) && !strings.Contains(rule, fmt.Sprintf("comment %q", e.Comment))
-	})
 }

@@ -1,6 +1,9 @@
 package nftables
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // This file decides where the rules of an [Exception] belong. It does not read or change the kernel.
 
@@ -91,17 +94,32 @@ func isSpecificRefusal(r foreignRule) bool {
 // Firewalls often log the packets that they are about to refuse, and reject each protocol with its own kind of answer. A packet
 // that the exception accepts must not appear in the log as blocked.
 func (p *path) beginOfDefault() int {
+	begin := p.beginOfLast(func(s step) bool { return s.rule.onlyLogs() || s.rejectsProtocol() })
+	// An appended rule also stands directly before the policy. Unless TCP is among them, such rules are there to block a protocol.
+	rejectsTCP := slices.ContainsFunc(p.steps[begin:], func(s step) bool { return s.rejectsProtocol() && !s.rule.excludesTCP })
+	if p.end.rule.verdict == verdictNone && !rejectsTCP {
+		return p.beginOfLast(func(s step) bool { return s.rule.onlyLogs() })
+	}
+	return begin
+}
+
+// beginOfLast returns the index of the first of the last steps that fulfil is, or len(p.steps). It skips the calls of subchains.
+func (p *path) beginOfLast(is func(step) bool) int {
 	begin := len(p.steps)
 	for i, s := range slices.Backward(p.steps) {
-		rejectsProtocol := s.rule.scope == oneProtocol && s.rule.verdict == verdictReject && p.end.rule.verdict == verdictReject
 		switch {
-		case s.rule.onlyLogs(), rejectsProtocol:
+		case is(s):
 			begin = i
 		case !s.enters:
 			return begin
 		}
 	}
 	return begin
+}
+
+// rejectsProtocol reports whether the step can be the answer of a default for one protocol. A rule of "ufw route" never is.
+func (s step) rejectsProtocol() bool {
+	return s.rule.scope == oneProtocol && s.rule.verdict == verdictReject && !strings.HasSuffix(s.chain.Name, "-user-forward")
 }
 
 // placeBefore returns the latest safe place that is not after the step with an index. ok is false if there is none.
@@ -146,6 +164,9 @@ func (p *tablePlan) find(c *foreignChain, problem Problem) {
 // plan compares the rules of the exception with the places where they belong.
 func (t *foreignTable) plan() tablePlan {
 	var plan tablePlan
+	if t.belongsToFirewalld() {
+		return plan
+	}
 	keep := map[*foreignChain]bool{}
 	for _, c := range t.chains {
 		if c.forwardHook {
@@ -174,10 +195,6 @@ func (t *foreignTable) planHook(base *foreignChain, plan *tablePlan) (keep *fore
 		specific = p.beginOfDefault()
 	}
 	at, hasPlace := p.placeBefore(specific)
-	if base.Table == FirewalldTable { // its zones refuse packets in chains that many rules share
-		refusing, at, hasPlace, specific = base, place{base, 0}, true, 0
-		p.unreachable = nil
-	}
 	accepted, skipsRules := p.effectOfOwnRules(specific)
 	if skipsRules {
 		plan.find(base, RulesSkipped)

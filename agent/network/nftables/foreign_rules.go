@@ -47,6 +47,8 @@ type foreignRule struct {
 	verdict verdict
 	// target is the chain of verdictJump and verdictGoto.
 	target string
+	// excludesTCP is true if the rule selects one other protocol.
+	excludesTCP bool
 	// own is set for a rule of the exception.
 	own direction
 	// handle identifies a rule of nftables.
@@ -151,6 +153,8 @@ type ruleParts struct {
 	links []direction
 	// The other conditions: on the protocol, on the family in a table for both, on the rate of packets, and on anything else.
 	hasProtocol, onlyIPv4, limited, hasOther bool
+	// excludesTCP is true if the condition on the protocol selects one other protocol.
+	excludesTCP bool
 }
 
 // addConditionIf records a condition that has no field of its own.
@@ -187,7 +191,7 @@ func verdictOfTarget(name string) verdict {
 
 // classify returns the rule that consists of the parts.
 func (e Exception) classify(p ruleParts) foreignRule {
-	r := foreignRule{verdict: p.verdict, target: p.target}
+	r := foreignRule{verdict: p.verdict, target: p.target, excludesTCP: p.excludesTCP}
 	// A limit on logs or on rejections only saves work, and a drop follows it. nft itself adds the family to "reject with icmp".
 	isLimited := p.limited && p.verdict != verdictNone && p.verdict != verdictReject
 	hasFamily := p.onlyIPv4 && p.verdict != verdictReject

@@ -2,7 +2,8 @@
 //
 // A [Firewall] is the tables of one network namespace. [Firewall.Apply] loads them with the program nft, and
 // [Firewall.Change] changes single elements by netlink. An [Exception] lets the packets of a link pass the default of
-// other programs' firewalls, in nftables and in legacy iptables. [ReadTables] and [ReadCounters] read what the kernel has, and a
+// other programs' firewalls, in nftables and in legacy iptables.
+// [ReadInputFilters] tells which connections to the host those firewalls refuse. [ReadTables] and [ReadCounters] read what the kernel has, and a
 // [Subscription] tells when a program has changed rules.
 //
 // Package plan decides what the tables contain, and package router when they change. Most functions act on the network
@@ -11,7 +12,7 @@
 // Invariants:
 //   - A change is one transaction for the tables of IPv4 and IPv6.
 //   - Change fails if another program has changed any table since the last change.
-//   - An Exception does not skip a specific rule of another program, except in the table of firewalld.
+//   - An Exception does not skip a specific rule of another program.
 package nftables
 
 import (

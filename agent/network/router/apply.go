@@ -221,10 +221,11 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 	return errors.Join(
 		router.Do(func() error { return r.firewall.Apply(ctx, r.tables(ctx, want.Router, ipv6.Router)...) }),
 		host.Do(func() error {
+			r.passFirewalld(ctx)
 			checked := r.hostFirewall.Generation()
 			if !r.hostFirewall.IsCurrent() {
 				var err error
-				if checked, err = routerException.AcceptForwarded(ctx); err != nil && ctx.Err() == nil {
+				if checked, err = routerException.AcceptForwarded(); err != nil && ctx.Err() == nil {
 					r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "cannot put the rules for containers in their place in another firewall of this host", slog.Any("err", err))
 				}
 			}

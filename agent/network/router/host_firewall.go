@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
@@ -32,16 +33,23 @@ func (r *Router) HasLostHostRules() bool {
 	return err != nil || now.IsZero() || now != r.hostRules
 }
 
-// PassOtherFirewalls puts the rules for containers in their place in the nftables of other programs, and changes nothing else.
+// PassOtherFirewalls puts the rules for containers in their place in the nftables of other programs, and the link to the router
+// into its zone of firewalld. It changes nothing else.
 func (r *Router) PassOtherFirewalls(ctx context.Context) error {
 	if !r.HasHostRules() {
 		return nil
 	}
-	return netns.Do(r.cfg.HostNamespace, func() error {
+	err := netns.Do(r.cfg.HostNamespace, func() error {
 		if r.hostFirewall.IsCurrent() {
 			return nil
 		}
-		_, err := routerException.AcceptForwarded(ctx)
+		_, err := routerException.AcceptForwarded()
 		return err
 	})
+	return errors.Join(err, r.beside(func() error { // firewalld answers only when its reload has ended
+		return netns.Do(r.cfg.HostNamespace, func() error {
+			r.passFirewalld(ctx)
+			return nil
+		})
+	}))
 }

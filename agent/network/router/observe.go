@@ -87,7 +87,10 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	if err := host.observeAliases(have, s, plan.Aliases); err != nil {
 		return want, err
 	}
-	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
+	if err := host.Do(func() error {
+		have.Firewalld = r.firewalld.Status(ctx)
+		return observeHostSettings(ctx, have, &u)
+	}); err != nil {
 		return want, err
 	}
 	routing, err := r.planRouting(ctx, host, slices.Collect(maps.Keys(s.Floating)))

@@ -2,7 +2,7 @@
 // to time, because links and firewalls change. Any process can call Remove.
 //
 // It owns one table of nftables, the forwarding of the machine's links, and the choice of name servers for the hosts.
-// Package agent/network/nftables changes the firewalls of other programs.
+// The packages nftables and firewalld of agent/network change the firewalls of other programs.
 //
 // Invariants: a file records each change before it is made. The machine does not become a router between its other links, and
 // other machines open no connection to a host.
@@ -22,6 +22,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/internal/durable"
 )
@@ -37,14 +38,19 @@ type record struct {
 	// Kernel identifies the boot and the network namespace, with which all changes end.
 	Kernel string `json:"kernel"`
 	// Name is the name of the table, and the comment of the rules in other firewalls.
-	Name   string `json:"name"`
-	Bridge string `json:"bridge"`
+	Name   string       `json:"name"`
+	Bridge string       `json:"bridge"`
+	Subnet netip.Prefix `json:"subnet,omitzero"`
 	// Links did not forward packets before.
 	Links []string `json:"links"`
 }
 
 func (r record) exception() nftables.Exception {
 	return nftables.Exception{Link: r.Bridge, Comment: r.Name}
+}
+
+func (r record) link() firewalld.Link {
+	return firewalld.Link{Name: r.Bridge, Sources: []netip.Prefix{r.Subnet}}
 }
 
 // A NAT is the way from a bridge to the outside.
@@ -56,8 +62,9 @@ type NAT struct {
 	Bridge string
 	Subnet netip.Prefix
 
-	record record
-	loaded string // the rules of the table
+	record    record
+	loaded    string // the rules of the table
+	firewalld firewalld.Keeper
 }
 
 // Apply makes the changes that are missing.
@@ -91,7 +98,8 @@ func (n *NAT) apply(ctx context.Context) error {
 		}
 		n.loaded = want
 	}
-	return errors.Join(setForwarding("1", append(closed, n.Bridge)), n.record.exception().Add(ctx))
+	n.firewalld.Link = n.record.link()
+	return errors.Join(setForwarding("1", append(closed, n.Bridge)), n.record.exception().Add(ctx), n.firewalld.Pass(ctx))
 }
 
 // note adds links to the record, and writes it if it is new or has changed.
@@ -104,7 +112,7 @@ func (n *NAT) note(links []string) error {
 	if err != nil {
 		return err
 	}
-	next := record{Kernel: kernel, Name: n.Name, Bridge: n.Bridge, Links: all}
+	next := record{Kernel: kernel, Name: n.Name, Bridge: n.Bridge, Subnet: n.Subnet, Links: all}
 	data, err := json.Marshal(next)
 	if err != nil {
 		return err
@@ -191,7 +199,8 @@ func remove(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	return errors.Join(nft(ctx, deleteTable(r.Name)), r.exception().Remove(ctx))
+	zone := firewalld.Keeper{Link: r.link()}
+	return errors.Join(nft(ctx, deleteTable(r.Name)), r.exception().Remove(ctx), zone.Release(ctx))
 }
 
 func kernelID() (string, error) {

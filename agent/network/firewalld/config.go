@@ -1,0 +1,174 @@
+package firewalld
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/godbus/dbus/v5"
+
+	"github.com/skep-project/skep/agent/network/nftables"
+)
+
+// The targets of zones and policies that this package tells apart, and the symbolic zones of policies.
+const (
+	targetAccept  = "ACCEPT"
+	targetDefault = "default"
+	anyZone       = "ANY"
+	hostZone      = "HOST"
+)
+
+// A Config is the runtime configuration of firewalld, as far as it concerns containers.
+type Config struct {
+	DefaultZone string
+	// Zones contains the zones that have a link or a source, the default zone, and those that [Keeper.Pass] can use.
+	Zones map[string]Zone
+	// Policies contains the active policies, and OwnPolicy if it exists.
+	Policies map[string]Policy
+	Direct   []DirectRule
+	Rules    nftables.Firewalld
+}
+
+// A Zone has the rules for the packets from some links and sources to the host. Its target also decides about forwarded packets.
+type Zone struct {
+	Description, Target             string
+	Interfaces, Sources             []string
+	Services, Protocols, ICMPBlocks []string
+	Ports, SourcePorts              []Port
+	RichRules                       []string
+	Forward, InvertsICMPBlocks      bool
+}
+
+// A Port is a port or a range of ports, such as "8000-8080".
+type Port struct{ Range, Protocol string }
+
+// A Policy has the rules for the packets from some zones to others.
+type Policy struct{ Ingress, Egress, RichRules []string }
+
+// A DirectRule is a rule that firewalld passes to iptables.
+type DirectRule struct {
+	Family, Table, Chain string
+	Priority             int32
+	Arguments            []string
+}
+
+func (b *bus) readConfig(ctx context.Context) (*Config, error) {
+	c := &Config{Zones: map[string]Zone{}, Policies: map[string]Policy{}, Rules: b.rules}
+	var zones, policies []string
+	var activeZones, activePolicies map[string]map[string][]string
+	for method, result := range map[string]any{
+		"getDefaultZone": &c.DefaultZone, "zone.getZones": &zones, "zone.getActiveZones": &activeZones,
+		"policy.getPolicies": &policies, "policy.getActivePolicies": &activePolicies, "direct.getAllRules": &c.Direct,
+	} {
+		if err := b.call(ctx, runtimePath, method, result); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range zones {
+		if _, isActive := activeZones[name]; isActive || slices.Contains([]string{c.DefaultZone, OwnZone, trustedZone}, name) {
+			z, err := b.readZone(ctx, runtimePath, "zone.getZoneSettings2", name)
+			if err != nil {
+				return nil, err
+			}
+			c.Zones[name] = z
+		}
+	}
+	for _, name := range policies {
+		if _, isActive := activePolicies[name]; isActive || name == OwnPolicy {
+			var p Policy
+			fields := map[string]any{"ingress_zones": &p.Ingress, "egress_zones": &p.Egress, "rich_rules": &p.RichRules}
+			if err := b.readSettings(ctx, runtimePath, "policy.getPolicySettings", fields, name); err != nil {
+				return nil, err
+			}
+			c.Policies[name] = p
+		}
+	}
+	return c, nil
+}
+
+// readZone calls a method that returns the runtime or the permanent settings of a zone.
+func (b *bus) readZone(ctx context.Context, object dbus.ObjectPath, method string, arguments ...any) (z Zone, err error) {
+	err = b.readSettings(ctx, object, method, map[string]any{
+		"description": &z.Description, "target": &z.Target, "interfaces": &z.Interfaces, "sources": &z.Sources, "forward": &z.Forward,
+		"services": &z.Services, "protocols": &z.Protocols, "ports": &z.Ports, "source_ports": &z.SourcePorts, "rules_str": &z.RichRules,
+		"icmp_blocks": &z.ICMPBlocks, "icmp_block_inversion": &z.InvertsICMPBlocks,
+	}, arguments...)
+	return z, err
+}
+
+// ChosenZone returns the zone that the operator has chosen for a link, by its addresses or by its name. It returns "" if there
+// is none.
+func (c *Config) ChosenZone(l Link) string {
+	for _, name := range slices.Sorted(maps.Keys(c.Zones)) { // firewalld looks at the sources first
+		if slices.ContainsFunc(c.Zones[name].Sources, l.isWithin) {
+			return name
+		}
+	}
+	return c.chosenByName(l)
+}
+
+// chosenByName returns the zone into which the operator has put a link, or "".
+func (c *Config) chosenByName(l Link) string {
+	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+		for _, pattern := range c.Zones[name].Interfaces {
+			isOwn := pattern == l.bindingIn(name) && l.mayUse(c, name)
+			if !isOwn && matchesLink(pattern, l.Name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// ZoneOf returns the zone of a link of the host.
+func (c *Config) ZoneOf(link string) string {
+	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+		if slices.ContainsFunc(c.Zones[name].Interfaces, func(pattern string) bool { return matchesLink(pattern, link) }) {
+			return name
+		}
+	}
+	return c.DefaultZone
+}
+
+// MayForward reports whether anything can let packets from a zone pass to other machines.
+func (c *Config) MayForward(zone string) bool {
+	z := c.Zones[zone]
+	hasNeighbours := len(z.Interfaces)+len(z.Sources) > 1
+	if z.Target == targetAccept || z.Forward && hasNeighbours {
+		return true
+	}
+	for _, p := range c.Policies {
+		fromZone := slices.Contains(p.Ingress, zone) && !slices.Contains(p.Egress, hostZone)
+		if fromZone || slices.Contains(p.Ingress, anyZone) && slices.Contains(p.Egress, anyZone) {
+			return true
+		}
+	}
+	return false
+}
+
+// matchesLink reports whether an interface of a zone selects a link. A plus sign at its end stands for any text.
+func matchesLink(pattern, link string) bool {
+	prefix, isWildcard := strings.CutSuffix(pattern, "+")
+	return pattern == link || isWildcard && strings.HasPrefix(link, prefix)
+}
+
+// isWithin reports whether a source of firewalld contains one of the link's sources.
+func (l Link) isWithin(source string) bool {
+	p, isAddress := ParseSource(source)
+	return isAddress && slices.ContainsFunc(l.Sources, func(own netip.Prefix) bool { return contains(p, own) })
+}
+
+func contains(outer, inner netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
+}
+
+// ParseSource reads an address with or without a length. ok is false for other sources, such as an ipset.
+func ParseSource(text string) (p netip.Prefix, ok bool) {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(a, a.BitLen()), true
+	}
+	p, err := netip.ParsePrefix(text)
+	return p.Masked(), err == nil
+}

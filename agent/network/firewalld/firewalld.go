@@ -1,0 +1,149 @@
+// Package firewalld lets the packets from a link pass firewalld, which rejects forwarded packets by default.
+//
+// Call [Keeper.Pass] whenever the rules of the host may have changed. It puts the link into a zone of its own, with a policy that
+// accepts forwarded packets. firewalld loads a new zone only at a reload, so until the operator reloads, the link is in the
+// built-in zone "trusted". [Keeper.Release] and [Link.RemoveFiles] undo the changes. [Read] returns the runtime configuration,
+// and changes nothing.
+//
+// The package talks to firewalld 0.9 or later by D-Bus. Package nftables handles all other firewalls. The functions act on the
+// network namespace of the calling thread, and do not touch a firewalld that runs in another one.
+//
+// Invariants:
+//   - The package never reloads firewalld, because a reload drops the runtime rules of the operator and of other programs.
+//   - A zone that the operator has chosen for the link stays, and gets no rules.
+//   - The link's sources reach only those ports of the host that the default zone opens, or that the operator opens for them.
+package firewalld
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/containerip"
+)
+
+// The names of the permanent zone and policy.
+const (
+	OwnZone   = "skep"
+	OwnPolicy = "skep-out"
+)
+
+// A Link is a link of the host whose packets must be forwarded.
+type Link struct {
+	Name string
+	// Sources contains the addresses from which its packets come.
+	Sources []netip.Prefix
+	// Owner identifies the daemon in the permanent zone and policy, so that no other daemon of the host deletes them. If it is empty,
+	// the link gets neither, and stays in the zone "trusted".
+	Owner string
+}
+
+// RouterLink returns the link between the host and the router of its containers. owner is the run directory of the daemon.
+func RouterLink(owner string) Link {
+	address := plan.RouterAddress.Addr()
+	sources := []netip.Prefix{netip.PrefixFrom(address, 32), netip.PrefixFrom(containerip.ToIPv6(address), 128)}
+	return Link{Name: plan.HostLink, Sources: sources, Owner: owner}
+}
+
+// A Keeper keeps the packets of a link passing. Its methods must not be called concurrently.
+type Keeper struct {
+	Link Link
+
+	// passed is the version of the host's rules before the last Pass that has succeeded; nil: none.
+	passed *nftables.Version
+	failed error // of the last Pass
+}
+
+// Pass makes the changes that are missing. It asks firewalld only if the rules of the host have changed since the last success.
+func (k *Keeper) Pass(ctx context.Context) error {
+	version, err := nftables.ReadVersion()
+	if err != nil {
+		return err
+	}
+	if k.passed != nil && *k.passed == version {
+		return nil
+	}
+	k.passed, k.failed = nil, nil
+	if err := withFirewalld(ctx, func(b *bus) error { return k.Link.pass(ctx, b) }); err != nil {
+		k.failed = fmt.Errorf("let the packets from %s pass firewalld: %w", k.Link.Name, err)
+		return k.failed
+	}
+	k.passed = &version
+	return nil
+}
+
+func (l Link) pass(ctx context.Context, b *bus) error {
+	c, err := b.readConfig(ctx)
+	if err != nil {
+		return err
+	}
+	zone, noZone := l.zoneIn(c)
+	err = errors.Join(noZone, l.moveTo(ctx, b, c, zone))
+	if l.Owner == "" || c.chosenByName(l) != "" {
+		return err
+	}
+	return errors.Join(err, l.createPermanent(ctx, b))
+}
+
+// Release takes the link out of the zones into which Pass has put it. The permanent zone stays.
+func (k *Keeper) Release(ctx context.Context) error {
+	k.passed, k.failed = nil, nil
+	err := withFirewalld(ctx, func(b *bus) error {
+		c, err := b.readConfig(ctx)
+		if err != nil {
+			return err
+		}
+		return k.Link.moveTo(ctx, b, c, "")
+	})
+	if err != nil && !errors.Is(err, errNotRunning) { // a firewalld that has ended has forgotten its runtime configuration
+		return fmt.Errorf("take %s out of its zone of firewalld: %w", k.Link.Name, err)
+	}
+	return nil
+}
+
+// A Status describes how firewalld treats the packets of a link. It is the zero value on a host without firewalld.
+type Status struct {
+	// ChosenZone is the zone that the operator has chosen for the link, or empty.
+	ChosenZone string
+	// Err is why firewalld may reject all packets from the link to other machines.
+	Err error
+	// Rules describes the rules of firewalld in the kernel.
+	Rules nftables.Firewalld
+}
+
+// Status examines firewalld, and changes nothing.
+func (k *Keeper) Status(ctx context.Context) Status {
+	c, err := Read(ctx)
+	if c == nil {
+		return Status{Err: err}
+	}
+	return Status{ChosenZone: c.ChosenZone(k.Link), Rules: c.Rules, Err: cmp.Or(k.failed, k.Link.obstacle(c))}
+}
+
+// obstacle returns why firewalld rejects all packets from the link to other machines, or nil.
+func (l Link) obstacle(c *Config) error {
+	if zone := c.ChosenZone(l); zone != "" {
+		if !c.MayForward(zone) {
+			return fmt.Errorf(`you have chosen the zone %s for %s, and no policy lets that zone forward packets; "ctl host check" prints the commands for one`, zone, l.Name)
+		}
+		return nil
+	}
+	zone, err := l.zoneIn(c)
+	if err == nil && !l.isIn(c, zone) {
+		err = fmt.Errorf("%s is not in the zone %s yet", l.Name, zone)
+	}
+	return err
+}
+
+// Read returns the runtime configuration of firewalld, or nil if the host does not use firewalld or after an error.
+func Read(ctx context.Context) (c *Config, err error) {
+	err = withFirewalld(ctx, func(b *bus) (err error) {
+		c, err = b.readConfig(ctx)
+		return err
+	})
+	return c, err
+}

@@ -1,0 +1,61 @@
+package firewalld
+
+import (
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// A RichRule is a rule in the language of firewalld.richlanguage(5).
+type RichRule struct {
+	Priority int
+	// Family is "ipv4", "ipv6", or empty for both.
+	Family string
+	// HasSource is true if the rule selects sources. Source is invalid if it selects them in another way than by an address and a
+	// length, for example by an ipset. NotSource inverts the selection.
+	HasSource, NotSource bool
+	Source               netip.Prefix
+	// Rest is the text after the source: the destination, the element, the log and the action.
+	Rest string
+	// Action is "accept", "reject" or "drop". It is empty for a rule that does something else.
+	Action string
+
+	hasLength bool // the source is written with a length
+}
+
+// firewalld lists each rule with its parts in this order, and with all values in double quotes.
+var (
+	richRuleParts = regexp.MustCompile(`^rule(?: priority="(-?\d+)")?(?: family="(\w+)")?( source( NOT)? (\w+)="([^"]*)")? (.*)$`)
+	quotedValue   = regexp.MustCompile(`"[^"]*"`)
+	actionWord    = regexp.MustCompile(`(?:^| )(accept|reject|drop)(?: |$)`)
+)
+
+// ParseRichRule reads a rule as firewalld lists it. Any other text gives a rule without an action.
+func ParseRichRule(text string) (r RichRule) {
+	parts := richRuleParts.FindStringSubmatch(text)
+	if parts == nil {
+		return r
+	}
+	r.Priority, _ = strconv.Atoi(parts[1]) // 0 if there is none
+	r.Family, r.HasSource, r.NotSource, r.Rest = parts[2], parts[3] != "", parts[4] != "", parts[7]
+	if parts[5] == "address" {
+		r.Source, _ = ParseSource(parts[6])
+		r.hasLength = strings.ContainsRune(parts[6], '/')
+	}
+	if action := actionWord.FindStringSubmatch(quotedValue.ReplaceAllString(r.Rest, "")); action != nil {
+		r.Action = action[1]
+	}
+	return r
+}
+
+// Refuses reports whether the rule rejects or drops the packets that it matches.
+func (r RichRule) Refuses() bool { return r.Action == "reject" || r.Action == "drop" }
+
+// appliesTo reports whether the rule selects the packets from a source. It assumes that an ipset does not contain the source.
+func (r RichRule) appliesTo(source netip.Prefix) bool {
+	if r.Family != "" && r.Family != FamilyOf(source) {
+		return false
+	}
+	return !r.HasSource || contains(r.Source, source) != r.NotSource
+}

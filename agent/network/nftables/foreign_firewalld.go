@@ -1,0 +1,94 @@
+package nftables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file recognizes the rules of firewalld. An [Exception] does not add rules to its tables: package firewalld configures that
+// program instead.
+
+const (
+	// firewalldTable is the table of firewalld. Its temporary tables, such as that for a reload, begin with this name and "_".
+	firewalldTable = "firewalld"
+	// firewalldIptablesChain is a chain that firewalld has if it uses iptables.
+	firewalldIptablesChain = "FORWARD_direct"
+	// firewalldStrictChain decides about translated connections if firewalld has StrictForwardPorts=yes. It has a rule for each
+	// forward port of the operator, and one that rejects the rest.
+	firewalldStrictChain = "filter_FORWARD_dnat"
+)
+
+func isFirewalldTable(name string) bool {
+	return name == firewalldTable || strings.HasPrefix(name, firewalldTable+"_")
+}
+
+// Firewalld describes the rules of firewalld in the kernel.
+type Firewalld struct {
+	// HasTable is true if firewalld has loaded its table of nftables.
+	HasTable bool
+	// HasIptablesChains is true if iptables has chains of firewalld. They can also come from a saved rule set.
+	HasIptablesChains bool
+	// IsStrict is true if firewalld rejects the connections to published ports, except to its own forward ports. HasForwardPorts is
+	// true if it then has any.
+	IsStrict, HasForwardPorts bool
+}
+
+// ReadFirewalld looks for the rules of firewalld in the namespace of the calling thread.
+func ReadFirewalld(ctx context.Context) (Firewalld, error) {
+	var errs []error
+	hasChain := func(family uint8, table, chain string) bool {
+		_, err := askNftables(family, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, 0,
+			textAttribute(unix.NFTA_CHAIN_TABLE, table), textAttribute(unix.NFTA_CHAIN_NAME, chain))
+		if !errors.Is(err, unix.ENOENT) {
+			errs = append(errs, err)
+		}
+		return err == nil
+	}
+	f := Firewalld{
+		HasTable:          hasChain(unix.NFPROTO_INET, firewalldTable, "filter_FORWARD"),
+		HasIptablesChains: hasChain(unix.NFPROTO_IPV4, "filter", firewalldIptablesChain),
+		IsStrict:          hasChain(unix.NFPROTO_INET, firewalldTable, firewalldStrictChain),
+	}
+	if f.IsStrict {
+		rules, err := askNftables(unix.NFPROTO_INET, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
+			textAttribute(unix.NFTA_RULE_TABLE, firewalldTable), textAttribute(unix.NFTA_RULE_CHAIN, firewalldStrictChain))
+		f.HasForwardPorts, errs = len(rules) > 1, append(errs, err)
+	}
+	if !f.HasTable && !f.HasIptablesChains {
+		legacy, _ := legacyFirewalls[0].read(ctx, Exception{}) // AcceptLegacy reports errors
+		f.HasIptablesChains = legacy != nil && legacy.byName[firewalldIptablesChain] != nil
+	}
+	if err := errors.Join(errs...); err != nil {
+		return Firewalld{}, fmt.Errorf("look for the rules of firewalld: %w", err)
+	}
+	return f, nil
+}
+
+// RemoveFromFirewalld deletes the rules of the exception from the table of firewalld, where version 0.3 has put them.
+func (e Exception) RemoveFromFirewalld() error {
+	_, err := e.editNftables(func(t *foreignTable) edit {
+		if t.belongsToFirewalld() {
+			return t.removal()
+		}
+		return edit{}
+	})
+	return err
+}
+
+func (t *foreignTable) belongsToFirewalld() bool { return isFirewalldTable(t.chains[0].Table) }
+
+// A Version changes when a program changes a rule of nftables, or adds or deletes one of legacy iptables.
+type Version struct {
+	generation uint32
+	legacy     LegacyLayout
+}
+
+// ReadVersion costs a few system calls.
+func ReadVersion() (Version, error) {
+	now, err := generation()
+	return Version{now, ReadLegacyLayout()}, err
+}
