@@ -1,0 +1,167 @@
+package firewall
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/internal/testenv"
+)
+
+// The tests with the real ufw and firewalld are in integration/lab/hosts.
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func runIn(t *testing.T, host *netns.Namespace, script string) {
+	t.Helper()
+	must(t, host.Do(func() error {
+		if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", script, err, out)
+		}
+		return nil
+	}))
+}
+
+// TestClosedPortsAreNamedAndTheFixOpensThem also connects to the TCP port after the fix.
+func TestClosedPortsAreNamedAndTheFixOpensThem(t *testing.T) {
+	testenv.Need(t, "iptables-nft", "iptables-legacy", "iptables", "ip")
+	nft := func(rules string) string {
+		return "nft 'table inet filter { chain closed { reject; }; chain input { type filter hook input priority 0; " + rules + "; }; }'"
+	}
+	iptables := func(backend, rules string) string {
+		return "iptables-" + backend + " -w 5 " + strings.ReplaceAll(rules, "; ", "; iptables-"+backend+" -w 5 ")
+	}
+	const (
+		both     = "2377/tcp, 51820/udp"
+		standard = "-P INPUT DROP; -A INPUT -i lo -j ACCEPT; -A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT; -A INPUT -p icmp -j ACCEPT; "
+	)
+	lan := networktest.NewLAN(t)
+	for i, tt := range []struct{ name, script, closed, denying string }{
+		{"no firewall", "true", "", ""},
+		{"a policy", nft("policy drop; iif lo accept; ct state established,related accept; ip protocol icmp accept; ip6 nexthdr tcp accept; tcp dport 22 accept"), both, "nftables"},
+		{"verdict maps", nft(`ct state vmap { established : accept, invalid : drop }; iifname vmap { "lo" : accept, "eth0" : jump closed }`), both, "nftables"},
+		{"sets", nft("policy drop; tcp dport { 22, 2000-2376, 2378-3000 } accept; meta l4proto { tcp, udp } th dport { 53, 51820 } accept"), "2377/tcp", "nftables"},
+		{"intervals", nft("policy drop; tcp dport { 22, 2377-2400 } accept; udp dport 51821-52000 accept"), "51820/udp", "nftables"},
+		{"some sources", nft("policy drop; ip saddr 10.99.0.0/24 accept"), "", "nftables"},
+		{"one closed port", nft("ip saddr 192.0.2.1 drop; tcp dport 2377 counter goto closed"), "2377/tcp", ""},
+		{"a bridge for containers", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0; " + nft(`policy drop; iifname "docker*" accept`), both, "nftables"},
+		{"a private link", "ip link add eth1 up type veth; ip address add 172.17.0.1/16 dev eth1; " + nft("policy drop; iifname eth1 accept"), "", "nftables"},
+		{"only IPv6", "nft 'table ip6 filter { chain input { type filter hook input priority 0; policy drop; }; }'", "", ""},
+		{"iptables", iptables("nft", standard+"-A INPUT -p udp -m multiport --dports 53,51000:52000 -j ACCEPT"), "2377/tcp", "iptables"},
+		{"legacy iptables", iptables("legacy", standard+"-A INPUT -p tcp ! --dport 22 --syn -j ACCEPT"), "51820/udp", "iptables"},
+		{"an allow list", iptables("nft", "-N own; -A INPUT -j own; -A own -m addrtype --dst-type LOCAL -j RETURN; -A own -j DROP"), "", ""},
+	} {
+		host := lan.ConnectHost(uint32(i))
+		runIn(t, host, tt.script)
+		var problems []Problem
+		var denying string
+		read := func() (err error) {
+			if denying, err = DenyingInput(t.Context()); err == nil {
+				problems, err = Problems(t.Context(), netip.Addr{}, []Port{{"tcp", 2377}, {"udp", 51820}})
+			}
+			return err
+		}
+		must(t, host.Do(read))
+		var closed []string
+		for _, p := range problems {
+			_, ports, _ := strings.Cut(p.Text, "connect to ")
+			ports, _, _ = strings.Cut(ports, " (")
+			closed = append(closed, ports)
+			runIn(t, host, p.Fix)
+		}
+		if got := strings.Join(closed, "; "); got != tt.closed || denying != tt.denying {
+			t.Errorf("%s: closed %q, denied by %q; want %q and %q", tt.name, got, denying, tt.closed, tt.denying)
+		}
+		if must(t, host.Do(read)); len(problems) > 0 {
+			t.Errorf("%s: after the fix: %v; want no problem", tt.name, problems)
+		}
+		if strings.Contains(tt.closed, "tcp") {
+			must(t, connect(t.Context(), lan.Outside, host, fmt.Sprintf("10.99.0.%d:2377", 10+i)))
+		}
+	}
+}
+
+func connect(ctx context.Context, from, to *netns.Namespace, address string) error {
+	var listener net.Listener
+	if err := to.Do(func() (err error) {
+		listener, err = net.Listen("tcp", address)
+		return err
+	}); err != nil {
+		return err
+	}
+	return errors.Join(from.Do(func() error {
+		conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, "tcp", address)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	}), listener.Close())
+}
+
+func TestTheAddressOfTheNodeSelectsTheLink(t *testing.T) {
+	testenv.Need(t, "ip")
+	host := networktest.NewLAN(t).ConnectHost(1)
+	runIn(t, host, "ip link add eth1 up type veth; ip address add 172.17.0.1/16 dev eth1; "+
+		"nft 'table inet filter { chain input { type filter hook input priority 0; policy drop; iifname eth1 accept; meta nfproto ipv6 accept; }; }'")
+	for address, want := range map[string]int{"10.99.0.11": 1, "172.17.0.1": 0, "fd99::11": 0} {
+		must(t, host.Do(func() error {
+			got, err := Problems(t.Context(), netip.MustParseAddr(address), []Port{{"tcp", 2377}})
+			if len(got) != want {
+				t.Errorf("%s: %v; want %d problems", address, got, want)
+			}
+			return err
+		}))
+	}
+}
+
+func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
+	t.Parallel()
+	const (
+		client = `rule family="ipv4" source address="192.0.2.1" drop`
+		direct = "-o skep0 -s 192.0.2.1/32 -m conntrack --ctstate NEW -j DROP"
+	)
+	public := func(rules ...string) map[string]firewalld.Zone {
+		return map[string]firewalld.Zone{"public": {Target: "default", RichRules: rules}}
+	}
+	for name, tt := range map[string]struct {
+		config firewalld.Config
+		// want contains a part of each problem, followed by its fix.
+		want []string
+	}{
+		"a client":                    {firewalld.Config{Zones: public(client)}, []string{"firewall-cmd --direct --add-rule ipv4 filter FORWARD 0 " + direct + " && firewall-cmd --permanent"}},
+		"a client with a direct rule": {config: firewalld.Config{Zones: public(client), Direct: []firewalld.DirectRule{{Chain: "FORWARD", Arguments: strings.Fields(direct)}}}},
+		"some ports": {firewalld.Config{Zones: public(`rule family="ipv6" source NOT address="2001:db8::/32" port port="80-81" protocol="tcp" reject`)},
+			[]string{"ipv6 filter FORWARD 0 -o skep0 ! -s 2001:db8::/32 -m conntrack --ctstate NEW -p tcp --dport 80:81 -j DROP"}},
+		"an ipset": {firewalld.Config{Zones: public(`rule source ipset="bad" drop`)}, []string{`"from="`}},
+		"rules with another purpose": {config: firewalld.Config{Zones: public(`rule family="ipv4" source address="192.0.2.1" service name="ssh" reject`,
+			`rule family="ipv4" source address="169.254.77.2" drop`, `rule family="ipv4" source address="192.0.2.1" accept`)}},
+		"the zone drop": {firewalld.Config{Zones: map[string]firewalld.Zone{"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}}}}, []string{direct}},
+		"policies": {firewalld.Config{Zones: map[string]firewalld.Zone{"skep": {}}, Policies: map[string]firewalld.Policy{
+			"in": {Ingress: []string{"ANY"}, RichRules: []string{client}}, "out": {Ingress: []string{"skep"}, RichRules: []string{`rule service name="smtp" drop`}},
+		}}, []string{"in the policy in "}},
+		"many rules": {firewalld.Config{Zones: public(slices.Repeat([]string{client}, maxRules+2)...)}, append(slices.Repeat([]string{client}, maxRules), "either: 2")},
+		"a chosen zone without a way out": {firewalld.Config{Zones: map[string]firewalld.Zone{"dmz": {Target: "default", Interfaces: []string{"skep0"}}}},
+			[]string{"--add-ingress-zone=dmz"}},
+	} {
+		tt.config.DefaultZone, tt.config.Zones["trusted"] = "public", firewalld.Zone{Target: "ACCEPT"}
+		got := firewalldProblems(&tt.config)
+		if !slices.EqualFunc(got, tt.want, func(p Problem, want string) bool { return strings.Contains(p.Text+" "+p.Fix, want) }) {
+			t.Errorf("%s: got %v; want %q", name, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,153 @@
+package firewall
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/agent/network/firewalld"
+	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/shell"
+)
+
+// maxRules limits the rules that get a problem of their own. One more problem counts the others.
+const maxRules = 5
+
+// containers is the link of the daemon. Any owner would do, because this package does not delete anything.
+var containers = firewalld.RouterLink("/run/skep")
+
+// nowAndPermanently returns the commands that make a change without a reload, and keep it.
+func nowAndPermanently(options string) string {
+	return "firewall-cmd " + options + " && firewall-cmd --permanent " + options
+}
+
+// zoneOption returns the option of firewall-cmd for the zone in which connections arrive, with a space after it. It is empty for
+// the default zone.
+func zoneOption(c *firewalld.Config, arrivals []nftables.Connection) string {
+	if c == nil || c.ZoneOf(arrivals[0].Link) == c.DefaultZone {
+		return ""
+	}
+	return "--zone=" + shell.Quote(c.ZoneOf(arrivals[0].Link)) + " "
+}
+
+func firewalldProblems(c *firewalld.Config) (problems []Problem) {
+	if zone := c.ChosenZone(containers); zone != "" && !c.MayForward(zone) {
+		problems = append(problems, Problem{
+			Kind: ContainersBlocked, Fix: policyCommands(zone),
+			Text: fmt.Sprintf("containers cannot reach other machines, because no policy of firewalld lets their zone %s forward packets", zone),
+		})
+	}
+	if c.NeedsReload(containers) {
+		problems = append(problems, Problem{
+			Kind: ContainersBlocked, Fix: "firewall-cmd --reload",
+			Text: "the zone trusted of firewalld does not accept packets, so containers reach other machines only if you reload firewalld after the first one has started",
+		})
+	}
+	if c.Rules.IsStrict && !c.Rules.HasForwardPorts {
+		problems = append(problems, Problem{
+			Kind: ContainersBlocked, Text: "firewalld rejects all connections to published ports, because it has StrictForwardPorts=yes",
+			Fix: "sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload",
+		})
+	}
+	rules := bypassedRules(c)
+	if len(rules) > maxRules {
+		rules = append(rules[:maxRules], Problem{
+			Kind: RuleDoesNotHold, Text: fmt.Sprintf("further rules of firewalld do not apply to published ports either: %d", len(rules)-maxRules),
+		})
+	}
+	return append(problems, rules...)
+}
+
+// policyCommands returns the commands that let containers in a zone reach other machines. The zone can have other links too, so the
+// policy accepts only the sources of containers.
+func policyCommands(zone string) string {
+	const command = "firewall-cmd --permanent --policy=containers-out "
+	commands := []string{"firewall-cmd --permanent --new-policy=containers-out", command + "--add-ingress-zone=" + shell.Quote(zone), command + "--add-egress-zone=ANY"}
+	for _, source := range containers.Sources {
+		commands = append(commands, fmt.Sprintf("%s--add-rich-rule='rule family=%s source address=%s accept'", command, firewalld.FamilyOf(source), source.Addr()))
+	}
+	return strings.Join(append(commands, "firewall-cmd --reload"), " && ")
+}
+
+// bypassedRules returns the rules that refuse clients. firewalld accepts each connection to a published port before it looks at
+// zones and policies, so only a direct rule can refuse one.
+func bypassedRules(c *firewalld.Config) (problems []Problem) {
+	addRules := func(place string, rules []string) {
+		for _, text := range slices.Sorted(slices.Values(rules)) {
+			if r := firewalld.ParseRichRule(text); refusesClients(r) {
+				problems = append(problems, bypassed(c, fmt.Sprintf("the rich rule '%s' in %s", text, place), r)...)
+			}
+		}
+	}
+	isOfContainers := func(zone string) bool {
+		z := c.Zones[zone]
+		return len(z.Sources) == 0 && zone != c.DefaultZone && !slices.ContainsFunc(z.Interfaces, func(name string) bool { return strings.TrimSuffix(name, "+") != plan.HostLink })
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+		if isOfContainers(name) {
+			continue
+		}
+		addRules("the zone "+name, c.Zones[name].RichRules)
+		if !c.Zones[name].RefusesAll() {
+			continue
+		}
+		for _, source := range c.Zones[name].Sources {
+			prefix, _ := firewalld.ParseSource(source)
+			problems = append(problems, bypassed(c, fmt.Sprintf("the source %s in the zone %s", source, name), firewalld.RichRule{Source: prefix, Rest: "drop"})...)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Policies)) {
+		p := c.Policies[name]
+		_, hasOneZone := c.Zones[strings.Join(p.Ingress, " ")]
+		isForContainers := hasOneZone && isOfContainers(p.Ingress[0])
+		if !isForContainers && !slices.Contains(p.Ingress, "HOST") {
+			addRules("the policy "+name, p.RichRules)
+		}
+	}
+	return problems
+}
+
+var (
+	// hostOnly matches the rules for SSH, as fail2ban adds them, and those for ICMP. They are not meant for published ports.
+	hostOnly = regexp.MustCompile(`^(service name="ssh"|port port="(22|ssh)"|icmp-type|protocol value="(ipv6-)?icmp")`)
+	// simpleRule matches the rules that a direct rule can repeat: those for all ports, or for some ports with numbers.
+	simpleRule = regexp.MustCompile(`^(?:port port="([\d-]+)" protocol="(tcp|udp)" )?(?:log|nflog|audit|drop|reject)\b`)
+	// linkLocal contains the addresses that no client has.
+	linkLocal = netip.MustParsePrefix("169.254.0.0/16")
+)
+
+// refusesClients reports whether the operator may expect a rule to protect a published port.
+func refusesClients(r firewalld.RichRule) bool {
+	isForContainers := !r.NotSource && (linkLocal.Contains(r.Source.Addr()) || slices.Contains(containers.Sources, r.Source))
+	return r.Refuses() && !r.IsOwn() && !isForContainers && !hostOnly.MatchString(r.Rest)
+}
+
+// bypassed returns the problem of a rule, which what names. It returns none if a direct rule refuses the same source.
+func bypassed(c *firewalld.Config, what string, r firewalld.RichRule) []Problem {
+	p := Problem{Kind: RuleDoesNotHold, Text: what + " of firewalld does not apply to published ports"}
+	simple := simpleRule.FindStringSubmatch(r.Rest)
+	if simple == nil || !r.Source.IsValid() {
+		p.Text += `; to limit a port to some clients, publish it with "from="`
+		return []Problem{p}
+	}
+	selection := "-s " + r.Source.String()
+	if r.NotSource {
+		selection = "! " + selection
+	}
+	forAllPorts := fmt.Sprintf("-o %s %s -m conntrack --ctstate NEW", plan.HostLink, selection)
+	arguments := forAllPorts
+	if simple[1] != "" {
+		arguments += fmt.Sprintf(" -p %s --dport %s", simple[2], strings.ReplaceAll(simple[1], "-", ":"))
+	}
+	for _, d := range c.Direct {
+		if have := strings.Join(d.Arguments, " "); d.Chain == "FORWARD" && (have == arguments+" -j DROP" || have == forAllPorts+" -j DROP") {
+			return nil
+		}
+	}
+	p.Fix = nowAndPermanently(fmt.Sprintf("--direct --add-rule %s filter FORWARD 0 %s -j DROP", firewalld.FamilyOf(r.Source), arguments))
+	return []Problem{p}
+}
