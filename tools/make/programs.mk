@@ -116,6 +116,8 @@ WEED        := $(CACHE)/seaweedfs-4.18/weed
 OLD_NFT     := $(call cached,old-nft,tools/old-nft.sh)
 # A root directory with Wine.
 WINE        := $(call cached,wine,tools/wine.sh)
+# A root directory with the firewalld of Debian 13.
+FIREWALLD   := $(call cached,firewalld,tools/firewalld.sh)
 
 deps: packages runtime $(LINT) $(BUF) $(ACTIONLINT) $(GOTESTSUM) $(CFSSL) $(DOCKER) $(PROMTOOL) ## install system packages, and build the runtime and the tools
 
@@ -161,6 +163,14 @@ $(WINE)/.done:
 	@tools/packages.sh mmdebstrap=mmdebstrap
 	tools/wine.sh $(@D)
 	@touch $@
+
+$(FIREWALLD)/.done:
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	tools/firewalld.sh $(@D)
+	@touch $@
+
+.PHONY: firewalld-root
+firewalld-root: $(FIREWALLD)/.done
 
 # Debian 12 has these two in the packages of their daemons.
 $(CACHE)/docker/docker:

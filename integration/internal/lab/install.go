@@ -83,5 +83,9 @@ fi
 if [ -d /usr/share/ufw ] && ! [ -e /etc/ufw/ufw.conf ]; then
 	cp /usr/share/ufw/ufw.conf /usr/share/ufw/*.init /usr/share/ufw/iptables/*.rules /etc/ufw/
 fi
+actions=/usr/share/polkit-1/actions/org.fedoraproject.FirewallD1
+if [ -e $actions.server.policy.choice ] && ! [ -e $actions.policy ]; then
+	cp $actions.server.policy.choice $actions.policy
+fi
 grep -q ^messagebus: /etc/passwd || echo messagebus:x:999:999::/nonexistent:/usr/sbin/nologin >>/etc/passwd
 `

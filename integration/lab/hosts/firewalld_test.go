@@ -1,0 +1,231 @@
+//go:build lab
+
+package hosts
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/internal/testenv"
+)
+
+// A firewalldStage is a firewallStage with one version of firewalld.
+type firewalldStage struct {
+	*firewallStage
+	// install makes the programs available and starts the system bus, after each boot.
+	install func(*firewallStage)
+}
+
+func TestFirewalld1WorksWithoutManualSteps(t *testing.T) {
+	s := firewalldStage{newFirewallStage(t), func(s *firewallStage) {
+		// The files of the package would replace the configuration of the last boot.
+		s.node("[ ! -e /etc/firewalld ] || cp -a /etc/firewalld /tmp/")
+		if err := s.Hosts["m1"].Install(s.Ctx, "firewalld"); err != nil {
+			s.Fatal(err)
+		}
+		s.node("[ ! -e /tmp/firewalld ] || cp -a /tmp/firewalld /etc/; mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork")
+	}}
+	s.install(s.firewallStage)
+	if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {
+		t.Fatal(err)
+	}
+	s.start()
+	s.node(`for link in iifname oifname; do nft insert rule inet firewalld filter_FORWARD $link skep0 counter accept comment skep; done`) // as version 0.3 does
+	s.node("firewall-cmd --add-port=9000/tcp")
+	if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
+		t.Fatal(err)
+	}
+	s.Until("m1", `nft list table inet firewalld | grep 'comment "skep"'`, "")
+	s.tell()
+}
+
+// enterFirewalldRoot mounts the root directory $root, which shares the bus and the configuration with its host.
+const enterFirewalldRoot = `set -e; mkdir -p /run/debian13/bin /run/debian13/files /run/debian13/work /run/debian13/root /run/dbus; cd /run/debian13
+mount -t overlay debian13 -o lowerdir=$root,upperdir=files,workdir=work root
+[ -e /etc/firewalld ] || cp -a root/etc/firewalld /etc/
+for dir in /proc /dev /run/dbus /etc/firewalld; do mkdir -p root$dir; mount --rbind $dir root$dir; done
+for name in firewalld firewall-cmd; do printf '#!/bin/sh\nexec chroot /run/debian13/root env PATH=/usr/sbin:/usr/bin %s "$@"\n' $name >bin/$name; chmod +x bin/$name; done
+chroot root dbus-daemon --system --fork`
+
+func TestFirewalld2WorksWithoutManualSteps(t *testing.T) {
+	testenv.Long(t)
+	root := testenv.Built(t, "SKEP_FIREWALLD")
+	s := firewalldStage{newFirewallStage(t), func(s *firewallStage) { s.node("root=" + s.Share("m1", root) + "; " + enterFirewalldRoot) }}
+	s.prelude = "PATH=/run/debian13/bin:$PATH; "
+	s.install(s.firewallStage)
+	s.start()
+	s.node("firewall-cmd --version && firewall-cmd --add-port=9000/tcp", "2.3")
+	t.Run("strict forward ports are a fault", func(t *testing.T) {
+		s := s.in(t)
+		s.expectRefused(hostPortsClosed...)
+		s.node("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf")
+		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
+		s.expectRefused(append([]string{clientToPublished, strangerToPublished}, hostPortsClosed...)...)
+		s.MustExit("m1", "ctl network check", 1, "StrictForwardPorts=yes")
+		s.node("firewall-cmd --add-forward-port=port=8080:proto=tcp:toaddr=169.254.77.2")
+		s.expectRefused(hostPortsClosed...)
+		s.node("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
+		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
+	})
+	s.tell()
+}
+
+func (s firewalldStage) start() {
+	s.Helper()
+	s.node("setsid -f firewalld --nofork --nopid >>/tmp/firewalld.log 2>&1 </dev/null")
+	s.Until("m1", "cat /tmp/firewalld.log; nft list chain inet firewalld filter_FORWARD | grep -q reject && echo rules are loaded", "rules are loaded")
+	s.node("firewall-cmd --state")
+}
+
+func (s firewalldStage) stop() {
+	s.Helper()
+	const process = "grep -lz -x -e --nopi[d] /proc/[0-9]*/cmdline 2>/dev/null | cut -d / -f 3"
+	s.node("kill $(" + process + ")")
+	s.Until("m1", process, "")
+}
+
+// firewalldTraces prints what firewalld has of Skep.
+const firewalldTraces = `{ nft list table inet firewalld; grep -r '' /etc/firewalld/zones/*.xml /etc/firewalld/policies/*.xml; } 2>&1 | grep -e skep0 -e 169.254.77 -e Skep`
+
+// tell runs the stories. The operator has opened port 9000 at run time, and has not reloaded firewalld since the daemon found it.
+func (s firewalldStage) tell() {
+	for _, story := range []struct {
+		name string
+		run  func(firewalldStage)
+		long bool
+	}{
+		{name: "containers work without a reload, and runtime rules stay", run: firewalldStage.beforeReload},
+		{name: "after a reload, the link has a zone and a policy", run: firewalldStage.afterReload},
+		{name: "a rich rule that drops a client is reported with a rule that holds", run: firewalldStage.dropClient},
+		{name: "the commands of the manual limit a published port", run: firewalldStage.limitPort, long: true},
+		{name: "a policy of the operator holds", run: firewalldStage.limitContainers, long: true},
+		{name: "containers work after a restart of firewalld, also without the daemon, and after a reboot", run: firewalldStage.restart, long: true},
+		{name: "a zone that the operator has chosen stays", run: firewalldStage.chooseZone, long: true},
+		{name: "the removal of the package leaves nothing", run: firewalldStage.uninstall, long: true},
+		{name: "a node that leaves its swarm leaves nothing", run: firewalldStage.leave},
+	} {
+		if !s.T.Run(story.name, func(t *testing.T) {
+			if story.long {
+				testenv.Long(t)
+			}
+			story.run(firewalldStage{s.in(t), s.install})
+		}) {
+			s.Run("m1", "cat /tmp/firewalld.log")
+			break // the next story depends on what this one has left
+		}
+	}
+}
+
+func (s firewalldStage) beforeReload() {
+	s.Until("m1", "grep skep0 /etc/firewalld/zones/skep.xml", "skep0")
+	s.expectRefused(hostPortsClosed...)
+	s.node("ctl network check && firewall-cmd --list-ports", "9000/tcp")
+	token := strings.TrimSpace(s.node("ctl swarm join-token -q worker"))
+	r := s.Run("client", "ctl swarm join --token "+token+" "+s.Hosts["m1"].Address().String())
+	if !strings.Contains(r.Stderr, "no route to host") || !strings.Contains(r.Stderr, "firewall") || strings.Contains(r.Stderr, "token") {
+		s.Errorf("a join to the closed port printed %q; want a hint at the firewall, and none at the token", r.Stderr)
+	}
+}
+
+func (s firewalldStage) afterReload() {
+	s.node("firewall-cmd --runtime-to-permanent && firewall-cmd --reload && firewall-cmd --get-zone-of-interface=skep0", "skep")
+	s.Until("m1", "{ nft list table inet firewalld; cat /etc/firewalld/zones/trusted.xml; } | grep -F -e 'skep0*' -e skep0+", "")
+	s.expectRefused(hostPortsClosed...)
+	s.node("ctl network check")
+}
+
+func (s firewalldStage) dropClient() {
+	s.node(`firewall-cmd --add-rich-rule="rule family=ipv4 source address=$stranger drop" && firewall-cmd --remove-port=9000/tcp`)
+	s.expectRefused(append([]string{containerToOpenPort}, hostPortsClosed...)...)
+	s.fixProblems("denying: firewalld", "firewalld does not let other machines connect to 2377/tcp, 51820/udp", "drop' in the zone public of firewalld does not apply to published ports")
+	s.expectRefused(append([]string{containerToOpenPort, strangerToPublished}, hostPortsClosed...)...)
+}
+
+func (s firewalldStage) limitPort() {
+	const removeRules = "for family in ipv4 ipv6; do firewall-cmd --permanent --direct --remove-rules $family filter FORWARD; done; firewall-cmd --reload"
+	commands, err := guide.Code("../../../docs/how-to/firewalls.md", "### With firewalld", "5432=8080", "192.0.2.0/24="+s.Hosts["client"].Address().String())
+	if err != nil {
+		s.Fatal(err)
+	}
+	s.node(removeRules)
+	s.expectRefused(hostPortsClosed...)
+	s.node(commands)
+	s.expectRefused(append([]string{strangerToPublished}, hostPortsClosed...)...)
+	s.node(removeRules)
+}
+
+func (s firewalldStage) limitContainers() {
+	s.node(`policy="firewall-cmd --permanent --policy=limit"; firewall-cmd --permanent --new-policy=limit && $policy --add-ingress-zone=skep && $policy --add-egress-zone=ANY && ` +
+		`$policy --add-rich-rule="rule family=ipv4 destination address=$stranger reject" && firewall-cmd --reload`)
+	s.expectRefused(append([]string{containerToStranger}, hostPortsClosed...)...)
+	s.node("firewall-cmd --permanent --delete-policy=limit")
+}
+
+func (s firewalldStage) restart() {
+	m1 := s.Hosts["m1"]
+	check := func(err error) {
+		s.Helper()
+		if err != nil {
+			s.Fatal(err)
+		}
+	}
+	s.stop()
+	s.start()
+	s.expectRefused(hostPortsClosed...)
+
+	check(m1.StopDaemon(s.Ctx))
+	s.node("firewall-cmd --reload && nsenter --net=/run/skep/netns/router timeout 5 busybox wget -Y off -qO- http://$stranger:9000/page", "served")
+
+	check(m1.Kill())
+	check(m1.Boot(s.Ctx))
+	s.serveHostPorts("m1")
+	s.install(s.firewallStage)
+	s.start()
+	check(m1.StartDaemon(s.Ctx))
+	s.expectRefused(hostPortsClosed...)
+	s.node("firewall-cmd --get-zone-of-interface=skep0", "skep")
+}
+
+func (s firewalldStage) chooseZone() {
+	s.node("firewall-cmd --permanent --zone=dmz --change-interface=skep0 && firewall-cmd --reload")
+	s.expectRefused(append([]string{containerToClient, containerToStranger, containerToOpenPort}, hostPortsClosed...)...)
+	s.MustExit("m1", "ctl network check", 1, "you have chosen the zone dmz")
+	s.fixProblems("their zone dmz")
+	s.expectRefused(append([]string{containerToOpenPort}, hostPortsClosed...)...)
+	s.node("ctl network check && firewall-cmd --get-zone-of-interface=skep0", "dmz")
+	s.node("firewall-cmd --permanent --delete-policy=containers-out && firewall-cmd --permanent --zone=dmz --remove-interface=skep0 && firewall-cmd --reload")
+	s.expectRefused(hostPortsClosed...)
+}
+
+// uninstall runs the part of the package's script that concerns firewalld: first with the zone skep, and then before it is loaded.
+func (s firewalldStage) uninstall() {
+	script, err := os.ReadFile("../../../packaging/deb/prerm")
+	if err != nil {
+		s.Fatal(err)
+	}
+	part := regexp.MustCompile(`(?ms)^firewalld_config=.*?^$`).FindString(string(script))
+	for range 2 {
+		s.Until("m1", "grep skep0 /etc/firewalld/zones/skep.xml", "skep0")
+		if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {
+			s.Fatal(err)
+		}
+		s.node("firewall-cmd --runtime-to-permanent && sh -ec " + shell.Quote(part))
+		s.Until("m1", firewalldTraces, "")
+		s.node("firewall-cmd --reload")
+		if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
+			s.Fatal(err)
+		}
+		s.expectRefused(hostPortsClosed...)
+	}
+}
+
+func (s firewalldStage) leave() {
+	s.node(firewalldTraces, "skep0", "Skep")
+	s.node("ctl swarm leave --force")
+	s.Until("m1", firewalldTraces, "")
+	s.node("firewall-cmd --check-config")
+}
