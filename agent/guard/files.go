@@ -30,8 +30,8 @@ func (m *Manager) createFiles(task id.ID, createdIndex uint64, stop time.Duratio
 		return err
 	}
 	files := m.Files(task)
-	// Every user of the container must be able to read the files, whatever the umask of the daemon is.
-	return errors.Join(os.Mkdir(files, 0o755), os.Chmod(files, 0o755),
+	// Every user of the container must be able to read the files.
+	return errors.Join(os.Mkdir(files, 0o755),
 		m.show(task, fenceFile, strconv.FormatUint(createdIndex, 10)), m.showLease(task, stop))
 }
 

@@ -63,13 +63,13 @@ func (k *Keeper) removeDir(dir string) error {
 }
 
 func makeDir(path string, owners *workloadv1.Owners) error {
-	if err := os.Mkdir(path, 0o700); err != nil {
+	if err := os.Mkdir(path, 0o755); err != nil {
 		return err
 	}
-	return own(path, owners.GetRootUid(), owners.GetRootGid(), 0o755)
+	return os.Chown(path, int(owners.GetRootUid()), int(owners.GetRootGid()))
 }
 
-// own sets the mode explicitly, because the daemon can have any umask.
+// own sets the mode explicitly, because the umask must not change the mode that a service has chosen for its key.
 func own(path string, uid, gid uint32, mode fs.FileMode) error {
 	return errors.Join(os.Chown(path, int(uid), int(gid)), os.Chmod(path, mode))
 }

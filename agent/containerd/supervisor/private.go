@@ -131,7 +131,7 @@ func (s *Supervisor) lock() (unlock func(), err error) {
 			return nil, err
 		}
 	}
-	// Containers with user namespaces reach their root directory through RunDir, whatever the umask is.
+	// Containers with user namespaces reach their root directory through RunDir. An earlier version can have created it with mode 0700.
 	if err := os.Chmod(s.cfg.RunDir, 0o711); err != nil { //nolint:gosec // search only
 		return nil, err
 	}
