@@ -172,6 +172,9 @@ func chooseSubnet(snap *store.Snapshot, pools networkspec.Pools, newest netip.Pr
 	for a := range hostAddresses(snap) {
 		hosts[netip.PrefixFrom(a, networkspec.BlockLength).Masked()] = true
 	}
+	if !newest.IsValid() {
+		newest = beforeFirstSubnet(snap)
+	}
 	routes := slices.SortedFunc(maps.Keys(hostRoutes(snap)), netip.Prefix.Compare)
 	for _, avoided := range [][]netip.Prefix{routes, pools.PartlyUsed(routes), nil} {
 		subnet, found := pools.Next(newest, func(subnet netip.Prefix) bool {
@@ -190,6 +193,26 @@ func chooseSubnet(snap *store.Snapshot, pools networkspec.Pools, newest netip.Pr
 		}
 	}
 	return netip.Prefix{}, false
+}
+
+// beforeFirstSubnet returns the place after which the search for a first subnet begins. In the default pool, the search skips each
+// /12 that contains a host, because the other subnets of a cloud network are near its hosts and have no routes of their own. A pool
+// that an operator has chosen is used from its beginning.
+func beforeFirstSubnet(snap *store.Snapshot) netip.Prefix {
+	if len(snap.Cluster().GetSpec().GetNetworks().GetAddressPools()) > 0 {
+		return netip.Prefix{}
+	}
+	const regionLength = 12
+	near := make(map[netip.Prefix]bool)
+	for a := range hostAddresses(snap) {
+		near[netip.PrefixFrom(a, regionLength).Masked()] = true
+	}
+	regions := networkspec.PoolsOf(&modelv1.NetworkSettings{SubnetLength: regionLength})
+	far, found := regions.Next(netip.Prefix{}, func(region netip.Prefix) bool { return !near[region] })
+	if !found {
+		return netip.Prefix{}
+	}
+	return netip.PrefixFrom(far.Addr().Prev(), 32)
 }
 
 // hostRoutes returns the networks to which nodes have a route, each with the name of such a node.

@@ -72,9 +72,36 @@ func TestNetworksGetTheSubnetsOfThePoolsInTurn(t *testing.T) {
 	}
 }
 
+func TestTheFirstSubnetOfTheDefaultPoolIsFarFromTheHosts(t *testing.T) {
+	t.Parallel()
+	observe := func(w *world, address string) {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
+			Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Address: address},
+		}}})
+	}
+	for address, want := range map[string]string{
+		"10.0.7.7": "10.16.0.0/24 10.16.1.0/24", "10.15.0.1": "10.16.0.0/24 10.16.1.0/24", "10.128.0.2": "10.0.0.0/24 10.0.1.0/24", "192.168.0.7": "10.0.0.0/24 10.0.1.0/24",
+	} {
+		w := newNetworkWorld(t)
+		observe(w, address)
+		if got := w.subnets(w.Network("a")) + " " + w.subnets(w.Network("b")); got != want {
+			t.Errorf("with the host %s: got the subnets %s, want %s", address, got, want)
+		}
+	}
+	w := newNetworkWorld(t)
+	w.Network("a")
+	observe(w, "10.0.7.7")
+	if got := w.subnets(w.Network("b")); got != "10.0.1.0/24" {
+		t.Errorf("in a swarm that has a network: got the subnet %s, want the next one, 10.0.1.0/24", got)
+	}
+}
+
 func TestAChosenSubnetContainsNoHost(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
+	if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{"10.0.0.0/8"}}); err != nil {
+		t.Fatal(err)
+	}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Address: "10.0.0.7"},
 		Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: "10.0.1.7:41000"},
