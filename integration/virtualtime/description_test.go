@@ -35,6 +35,7 @@ func oldDescription() *modelv1.NodeDescription {
 		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed", Addresses: []string{"10.0.0.97"},
 		Subnets: []string{"10.0.0.0/24"}, FloatingAddresses: []string{"10.0.0.96"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
+		HostProblems: []*modelv1.HostProblem{{Check: "memory-limits", Message: "works without memory limits"}}, InputFirewall: "ufw",
 		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
 		ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: slices.Repeat([]byte{8}, 16), Mounted: true}},
 	}
@@ -47,6 +48,7 @@ func demandingTemplate() *modelv1.TaskTemplate {
 		"node.hostname==w1", "node.ip==10.0.0.0/24", "node.platform.os==linux", "node.platform.arch==amd64", "engine.labels.disk==ssd",
 	}
 	t.Reservations = &modelv1.Resources{NanoCpus: 1e9, MemoryBytes: 1 << 30, Generic: map[string]int64{"gpu": 1}}
+	t.Limits = &modelv1.Limits{MemoryBytes: 1 << 30}
 	t.Container.Devices = []*modelv1.Device{{Source: "/dev/kvm", Target: "/dev/kvm"}}
 	return t
 }

@@ -30,6 +30,7 @@ var table = slices.Concat(
 	hostRows,
 	networkRows,
 	dataPathRows,
+	hostCheckRows,
 	managerRows,
 	logDiskRows,
 	upkeepRows,

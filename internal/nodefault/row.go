@@ -18,7 +18,7 @@ type Severity int
 
 // The values of Severity.
 const (
-	// Info means that the fault is usual for a while, for example during an upgrade. It raises no alert.
+	// Info means that the fault is usual for a while, for example during an upgrade, or that an operator may accept it. It raises no alert.
 	Info Severity = iota
 	// Warning means that the fault needs an operator, but does not make the requests of clients fail.
 	Warning
@@ -46,6 +46,7 @@ const (
 	SecondChoiceWithNetworks
 	// NoNewerTasks means that the node gets no tasks that need a higher feature level. The scheduler compares the levels itself.
 	NoNewerTasks
+	NoTasksWithMemoryLimit
 )
 
 // String returns which new tasks the node gets, for the manual.
@@ -58,6 +59,7 @@ func (e Effect) String() string {
 		LastChoiceWithNetworks:   "with shared networks or published ports, only if no other node can take them",
 		SecondChoiceWithNetworks: "with shared networks or published ports, only if no node without this fault can take them",
 		NoNewerTasks:             "only if the agent supports their settings",
+		NoTasksWithMemoryLimit:   "only without a memory limit",
 	}[e]
 }
 

@@ -16,7 +16,7 @@ var (
 		BackupStatus.saved_by NodeFeatureLevel.hostname NodeFeatureLevel.version NodeSpec.name Node.joined_from NodeStatus.observed_address NodeStatus.twin_address
 		NodeDescription.hostname NodeDescription.os NodeDescription.architecture NodeDescription.version NodeDescription.address NodeDescription.runtime
 		NodeDescription.devices NodeDescription.routes NodeDescription.addresses NodeDescription.data_address ManagerStatus.address
-		NodeDescription.subnets NodeDescription.floating_addresses FloatingAddress.address
+		NodeDescription.subnets NodeDescription.floating_addresses FloatingAddress.address NodeDescription.input_firewall HostProblem.check
 		ServiceSpec.name Schedule.cron Schedule.timezone ContainerSpec.image ContainerSpec.user ContainerSpec.groups ContainerSpec.stop_signal
 		ContainerSpec.cap_add ContainerSpec.cap_drop DNSConfig.nameservers Ulimit.name Mount.target Mount.propagation Mount.volume_driver
 		Device.source Device.target LogDriver.name Placement.spread Placement.platforms NetworkMembership.aliases FileReference.name NetworkSummary.name
@@ -27,7 +27,7 @@ var (
 		InfoResponse.unreachable_managers InfoResponse.state_dir InfoResponse.fips_module ExplainResponse.object Event.type Event.action Event.name`)
 	// MessageFields contain messages, which can quote anything. They enter masked.
 	MessageFields = strings.Fields(`BackupStatus.failure ExternalHealth.error Node.role_reason RenewalWait.reason NodeStatus.message NodeCondition.message
-		NodeDescription.network_fault NodeDescription.promotion_fault NodeDescription.userns_fault
+		NodeDescription.network_fault NodeDescription.promotion_fault NodeDescription.userns_fault HostProblem.message
 		Service.refusal UpdateStatus.message JobStatus.skipped_reason JobRun.message Placement.constraints FloatingAddress.constraints Mount.source
 		CSINode.fault ClusterVolumeReport.fault ClusterVolume.fault ClusterVolumeView.obstacle ClusterVolumeView.next
 		Task.reason TaskStatus.error InfoResponse.error Finding.cause Finding.evidence Finding.command Event.reason`)

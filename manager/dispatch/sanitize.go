@@ -36,6 +36,8 @@ const (
 	maxSubnets = 64
 	// maxKeptPorts is the number of kept ports that managers store for a node.
 	maxKeptPorts = 1000
+	// maxHostProblems is the number of problems of a host that managers store. They drop the others.
+	maxHostProblems = 32
 	// maxReports is more than an agent sends in one message.
 	maxReports = 5000
 )
@@ -100,6 +102,12 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
 	sanitizeClusterVolumes(out, d)
+	out.InputFirewall = rpc.OneLine(d.GetInputFirewall(), maxName)
+	for _, p := range d.GetHostProblems()[:min(maxHostProblems, len(d.GetHostProblems()))] {
+		out.HostProblems = append(out.HostProblems, &modelv1.HostProblem{
+			Check: rpc.OneLine(p.GetCheck(), maxName), Broken: p.GetBroken(), Message: rpc.OneLine(p.GetMessage(), maxReason), Command: rpc.OneLine(p.GetCommand(), maxReason),
+		})
+	}
 	for _, port := range d.GetKeptPorts()[:min(maxKeptPorts, len(d.GetKeptPorts()))] {
 		out.KeptPorts = append(out.KeptPorts, rpc.OneLine(port, maxPort))
 	}

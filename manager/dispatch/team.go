@@ -46,12 +46,15 @@ func (w *assignedWork) followTeams(snap *store.Snapshot, a *dispatchv1.Assignmen
 // whole one for addWithheld.
 func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.NodeDescription) *modelv1.NodeDescription {
 	delete(agg.withheld, node)
-	if snap.FeatureLevel() >= featurelevel.Fifth || desc == nil {
+	if snap.FeatureLevel() >= featurelevel.Sixth || desc == nil {
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
-	known.CsiNodes, known.ClusterVolumes = nil, nil
+	known.HostProblems, known.InputFirewall = nil, ""
+	if snap.FeatureLevel() < featurelevel.Fifth {
+		known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
+		known.CsiNodes, known.ClusterVolumes = nil, nil
+	}
 	if snap.FeatureLevel() < featurelevel.Fourth {
 		known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
 	}

@@ -52,9 +52,17 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	reported := sanitizeDescription(&modelv1.NodeDescription{
 		Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"},
 		Subnets: []string{"192.0.2.1/24", "::/0", "}"}, FloatingAddresses: []string{"FD99::7", "}"},
+		HostProblems: []*modelv1.HostProblem{{Check: "fips\x1b"}}, InputFirewall: "ufw",
 	})
 	check := func(level uint32, d *modelv1.NodeDescription, want ...string) {
-		if got := slices.Concat(d.GetAddresses(), d.GetKeptPorts(), d.GetSubnets(), d.GetFloatingAddresses()); !slices.Equal(got, want) {
+		got := slices.Concat(d.GetAddresses(), d.GetKeptPorts(), d.GetSubnets(), d.GetFloatingAddresses())
+		for _, p := range d.GetHostProblems() {
+			got = append(got, p.GetCheck())
+		}
+		if name := d.GetInputFirewall(); name != "" {
+			got = append(got, name)
+		}
+		if !slices.Equal(got, want) {
 			t.Errorf("at level %d, the leader writes %q, want %q", level, got, want)
 		}
 	}
@@ -66,4 +74,5 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	check(r.Snapshot().FeatureLevel(), agg.storable(r.Snapshot(), nodeN(1), reported))
 	raise(featurelevel.Fourth, "fd99::1")
 	raise(featurelevel.Fifth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7")
+	raise(featurelevel.Sixth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7", "fips?", "ufw")
 }

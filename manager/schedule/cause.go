@@ -24,7 +24,8 @@ const (
 	Faulty // the node has a condition
 	OldVersion
 	NoNetworks
-	NoUserns // the node cannot run containers with user namespaces
+	NoUserns       // the node cannot run containers with user namespaces
+	NoMemoryLimits // the node has no memory cgroup
 	NoEncryption
 	NoIPv4
 	Unreadable

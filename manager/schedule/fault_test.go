@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/nodefault/nodefaulttest"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func rowOf(code nodefault.Code) *nodefault.Row {
@@ -19,12 +20,16 @@ func TestEachFaultKeepsAwayTheTasksThatItsEffectNames(t *testing.T) {
 	for _, row := range nodefault.Rows() {
 		v, _ := nodefaulttest.Example(t, row, time.Unix(17e8, 0))
 		n := NodeOf(v.GetNode())
-		groups := map[string]*Group{"plain": {}, "data": {DataNode: n.ID}, "networks": {Networks: true}, "newer": {FeatureLevel: nodefaulttest.FeatureLevel}}
+		groups := map[string]*Group{
+			"plain": {}, "data": {DataNode: n.ID}, "networks": {Networks: true}, "newer": {FeatureLevel: nodefaulttest.FeatureLevel},
+			"memory": must(t, &modelv1.TaskTemplate{Limits: &modelv1.Limits{MemoryBytes: 1 << 20}}, web),
+		}
 		refused := map[nodefault.Effect][]string{
-			nodefault.NoNewTasks:          {"plain", "data", "networks", "newer"},
-			nodefault.OnlyTasksWithData:   {"plain", "networks", "newer"},
-			nodefault.NoTasksWithNetworks: {"networks"},
-			nodefault.NoNewerTasks:        {"newer"},
+			nodefault.NoNewTasks:             {"plain", "data", "networks", "newer", "memory"},
+			nodefault.OnlyTasksWithData:      {"plain", "networks", "newer", "memory"},
+			nodefault.NoTasksWithNetworks:    {"networks"},
+			nodefault.NoNewerTasks:           {"newer"},
+			nodefault.NoTasksWithMemoryLimit: {"memory"},
 		}[row.Effect]
 		for kind, g := range groups {
 			if reason, want := g.Refusal(&n), slices.Contains(refused, kind); (reason != "") != want {

@@ -97,6 +97,11 @@ var filters = []*filter{
 		},
 	},
 	{
+		cause:   NoMemoryLimits,
+		refuses: func(s *nodeLoad, g *Group) bool { return g.LimitsMemory && s.MemoryFault != nil },
+		words:   faultWords(func(s *nodeLoad) *nodefault.Row { return s.MemoryFault }),
+	},
+	{
 		cause:   NoEncryption,
 		refuses: func(s *nodeLoad, g *Group) bool { return g.Networks && g.Encrypted && !s.Encrypts },
 		words:   fixed("cannot encrypt the packets of networks", "cannot encrypt the packets of networks"),

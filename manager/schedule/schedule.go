@@ -46,6 +46,8 @@ type Node struct {
 	Stopping bool
 	// Fault keeps all new tasks off the node, and NetworkFault those with networks. Each is nil if the node has no such fault.
 	Fault, NetworkFault *nodefault.Row
+	// MemoryFault keeps tasks with a memory limit off the node. It is nil if the node can limit memory.
+	MemoryFault *nodefault.Row
 	// UsernsFault is the reason why the node cannot run containers with user namespaces, or "".
 	UsernsFault string
 	// Unreachable is true if other nodes do not reach this one on the data path.
@@ -104,6 +106,7 @@ func NodeOf(n *modelv1.Node) Node {
 		Stopping:        n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
 		Fault:           fault,
 		NetworkFault:    nodefault.Restricting(n, nodefault.NoTasksWithNetworks),
+		MemoryFault:     nodefault.Restricting(n, nodefault.NoTasksWithMemoryLimit),
 		UsernsFault:     d.GetUsernsFault(),
 		Unreachable:     nodefault.Restricting(n, nodefault.LastChoiceWithNetworks) != nil,
 		InBrokenPair:    nodefault.Restricting(n, nodefault.SecondChoiceWithNetworks) != nil,
@@ -159,6 +162,8 @@ type Group struct {
 	NeedsDataPath, AllowsUnreachable bool
 	// UserNamespace is true if the containers have their own user namespace.
 	UserNamespace bool
+	// LimitsMemory is true if the containers have a memory limit.
+	LimitsMemory bool
 	// Encrypted is true if nodes must encrypt the packets of networks. It is a setting of the
 	// cluster, so GroupOf leaves it false.
 	Encrypted bool
@@ -215,6 +220,7 @@ func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, err
 		FeatureLevel:  r.GetFeatureLevel(),
 		Networks:      len(t.GetNetworks()) > 0,
 		UserNamespace: containerspec.HasUserNamespace(t),
+		LimitsMemory:  t.GetLimits().GetMemoryBytes() > 0,
 		Reserve:       ReservationOf(t),
 		MaxPerNode:    t.GetPlacement().GetMaxReplicasPerNode(),
 		Platforms:     t.GetPlacement().GetPlatforms(),

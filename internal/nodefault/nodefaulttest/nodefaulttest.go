@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
@@ -55,6 +56,10 @@ var examples = map[nodefault.Code]edit{
 		v.Node.Status.DataPathFault = &modelv1.DataPathFault{LostPeers: []*modelv1.DataPathFault_Peer{peer}, Since: now.UnixNano()}
 	},
 
+	nodefault.HostCheckFailed: hostProblem(hostreport.Fapolicyd, true),
+	nodefault.NoMemoryLimits:  hostProblem(hostreport.MemoryLimits, false),
+	nodefault.HostLimited:     hostProblem(hostreport.FIPS, false),
+
 	nodefault.PromotionFailed: func(v *controlv1.NodeView, _ time.Time) {
 		v.Node.Spec.Role, v.Node.Description.PromotionFault = modelv1.Role_ROLE_MANAGER, "address already in use"
 	},
@@ -67,6 +72,12 @@ var examples = map[nodefault.Code]edit{
 
 	nodefault.WrongClock:   func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.ClockAhead = -int64(time.Hour) },
 	nodefault.OlderVersion: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.FeatureLevel = featurelevel.First },
+}
+
+func hostProblem(check string, broken bool) edit {
+	return func(v *controlv1.NodeView, _ time.Time) {
+		v.Node.Description.HostProblems = []*modelv1.HostProblem{{Check: check, Broken: broken, Message: "the host lacks something"}}
+	}
 }
 
 func logDisk(cause modelv1.LogDiskFault_Cause) edit {

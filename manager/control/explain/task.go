@@ -374,7 +374,7 @@ func RefusalLines(refusals []reconcile.Refusal) (lines []string) {
 // remedies lists the causes for which a node gets no task, the easiest to correct first.
 var remedies = []schedule.Cause{
 	schedule.Unreachable, // the task fits on that node
-	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoUserns, schedule.NoEncryption, schedule.NoIPv4,
+	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoUserns, schedule.NoMemoryLimits, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
 	schedule.VolumeUnavailable, schedule.NoDriver, schedule.VolumeLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Blocked, schedule.OldVersion, schedule.Unreadable,
