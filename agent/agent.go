@@ -143,10 +143,11 @@ type Agent struct {
 	trustDigest []byte // see SetTrustDigest
 	// wireguardKeys are the arguments of SetWireGuardKeys.
 	wireguardKeys [2][]byte
-	networkFault  string   // see SetNetworkFault
-	address       string   // see SetAddress
-	keptPorts     []string // see SetKeptPorts
-	subnets, held []string // see SetFloating
+	networkFault  string                 // see SetNetworkFault
+	hostProblems  []*modelv1.HostProblem // see SetHostProblems
+	address       string                 // see SetAddress
+	keptPorts     []string               // see SetKeptPorts
+	subnets, held []string               // see SetFloating
 	// promotionFault is the argument of SetPromotionFault.
 	promotionFault string
 

@@ -63,6 +63,15 @@ func (a *Agent) SetNetworkFault(reason string) {
 	wait.Notify(a.changed)
 }
 
+// SetHostProblems sends the managers the checks that this host does not pass. The caller must not change them afterwards.
+// SetHostProblems never blocks.
+func (a *Agent) SetHostProblems(problems []*modelv1.HostProblem) {
+	a.mu.Lock()
+	a.hostProblems = problems
+	a.mu.Unlock()
+	wait.Notify(a.changed)
+}
+
 // SetPromotionFault sends the managers the reason why this node has failed to become one of them, if the reason has
 // changed. An empty reason means that it has not failed, as at the start. SetPromotionFault never blocks.
 func (a *Agent) SetPromotionFault(reason string) {
@@ -98,6 +107,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
+	d.HostProblems = a.hostProblems
 	d.Address, d.Subnets, d.FloatingAddresses = a.address, a.subnets, a.held
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()

@@ -9,7 +9,7 @@ var commandGroups = []man.Group{
 	{Title: "Commands for running tasks", Names: []string{"exec", "cp", "port-forward", "stats", "top"}},
 	{Title: "Commands for monitoring and troubleshooting", Names: []string{"ui", "events", "metrics", "audit", "support"}},
 	{Title: "Commands for users and remote access", Names: []string{"context", "login", "logout", "user", "team", "role", "issuer"}},
-	{Title: "Commands for hosts", Names: []string{"machine", "install", "uninstall", "daemon", "container", "lab"}},
+	{Title: "Commands for hosts", Names: []string{"machine", "host", "install", "uninstall", "daemon", "container", "lab"}},
 	{Title: "Commands for ctl itself", Names: []string{"version", "completion", "man"}},
 }
 

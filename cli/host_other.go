@@ -10,7 +10,7 @@ import (
 )
 
 func hostCommands(*iostreams.Streams) []*cli.Command {
-	return []*cli.Command{linuxCommand("daemon"), linuxCommand("install"), linuxCommand("uninstall")}
+	return []*cli.Command{linuxCommand("daemon"), linuxCommand("install"), linuxCommand("uninstall"), linuxCommand("host")}
 }
 
 func labCommand(*iostreams.Streams) *cli.Command { return linuxCommand("lab") }

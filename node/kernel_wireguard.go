@@ -20,7 +20,7 @@ const wireguardModule = "/sys/module/wireguard"
 // warnOfKernel adds a warning to the answer of a call if the kernel has no WireGuard.
 func (mem *member) warnOfKernel(ctx context.Context) {
 	// In these cases the module would change nothing.
-	if cfg := mem.node.cfg; cfg.FIPS || cfg.TunnelOnly || cfg.Environment != nil || os.Geteuid() != 0 {
+	if cfg := mem.node.cfg; cfg.FIPS || cfg.TunnelOnly || os.Geteuid() != 0 {
 		return
 	}
 	if _, err := os.Stat(wireguardModule); !errors.Is(err, fs.ErrNotExist) {

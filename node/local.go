@@ -90,7 +90,7 @@ func (l *local) Init(ctx context.Context, req *localv1.InitRequest) (*localv1.In
 		return nil, err
 	}
 	life.awaitSession(ctx)
-	life.warnOfKernel(ctx)
+	life.warnOfHost(ctx)
 	return &localv1.InitResponse{Node: life.identity.Node.Bytes(), WorkerToken: token, Address: address, UnlockKey: life.unlockKey()}, nil
 }
 
@@ -141,10 +141,10 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 		return nil, err
 	}
 	role, err := life.awaitJoin(ctx)
+	life.warnOfHost(ctx) // also after an error, because a problem of the host can be the cause
 	if err != nil {
 		return nil, err
 	}
-	life.warnOfKernel(ctx)
 	return &localv1.JoinResponse{Node: life.identity.Node.Bytes(), Role: role, Returned: returns}, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/agent/csi"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/guard"
+	"github.com/skep-project/skep/agent/hostcheck"
 	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/session"
@@ -51,6 +52,7 @@ type member struct {
 	mover      *volume.Mover
 	csi        *csi.Manager
 	agent      *agent.Agent
+	host       *hostcheck.Monitor
 	renewer    *client.Renewer
 
 	// farewell is what the agent announces when the membership ends or the daemon stops.
@@ -136,6 +138,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	if err != nil {
 		return nil, errors.Join(err, mem.runtime.Close())
 	}
+	mem.host = hostcheck.NewMonitor(n.hostSettings(), mem.reportHost, n.cfg.Log)
 	mem.agent.SetAddress(endpoint{advertise: me.Settings.Advertise}.host())
 	mem.agent.SetTrustDigest(trusts[:])
 	mem.agent.SetKeptPorts(mem.network.KeptPorts())
@@ -172,10 +175,7 @@ func (mem *member) run(ctx context.Context) error {
 	if env := mem.node.cfg.Environment; env == nil {
 		_ = mem.network.Floating().Report() // or the first description could cost a holder its rank; Run logs the error
 		g.Go(func() error { return mem.network.Run(agentCtx) })
-		g.Go(func() error {
-			reportNetworkFault(ctx, router.Fault, mem.agent.SetNetworkFault, mem.node.cfg.Log)
-			return nil
-		})
+		g.Go(func() error { mem.host.Run(ctx); return nil })
 		g.Go(func() error { mem.awaitEncryption(ctx, router.EncryptionFault); return nil })
 		g.Go(func() error { return mem.output.Run(agentCtx) })
 	} else if env.Router != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/agent/network"
@@ -46,6 +47,9 @@ func (n *Node) wireguardKey(ctx context.Context, me *keystore.Node) sealed.Secre
 	}
 	return me.Settings.WireGuardKey
 }
+
+// networkCheckPeriod is the time between two checks of a host that cannot encrypt the packets between hosts.
+const networkCheckPeriod = time.Minute
 
 // awaitEncryption waits until a host that could not encrypt the packets between hosts can, because an operator
 // has installed what was missing. Then the node uses its key and gets tasks with networks. fault returns why the

@@ -1,6 +1,8 @@
 # The package takes the place of "ctl install", whose unit and program would win over its own.
 # The node and its containers stay.
-installed=/usr/local/lib/skep/installed
+prefix=/usr/local
+[ ! -f /opt/lib/skep/installed ] || prefix=/opt
+installed=$prefix/lib/skep/installed
 if [ -f $installed ]; then
 	echo 'skep: removing the files of "ctl install"; the node and its containers stay'
 	while read -r sum file; do
@@ -13,8 +15,8 @@ if [ -f $installed ]; then
 	done <$installed
 	enabled=/etc/systemd/system/multi-user.target.wants/skep.service
 	[ -e $enabled ] || rm -f $enabled
-	! grep -rqs /usr/local/bin/ctl /etc/systemd/system/skep.service.d ||
-		echo 'skep: /etc/systemd/system/skep.service.d names /usr/local/bin/ctl; the program is now /usr/bin/ctl' >&2
-	rm -f /usr/local/lib/skep/ctl.previous /usr/local/lib/skep/ctl.newer $installed
-	rmdir /usr/local/lib/skep 2>/dev/null || true
+	! grep -rqs $prefix/bin/ctl /etc/systemd/system/skep.service.d ||
+		echo "skep: /etc/systemd/system/skep.service.d names $prefix/bin/ctl; the program is now /usr/bin/ctl" >&2
+	rm -f $prefix/lib/skep/ctl.previous $prefix/lib/skep/ctl.newer $installed
+	rmdir $prefix/lib/skep 2>/dev/null || true
 fi

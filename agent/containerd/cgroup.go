@@ -71,8 +71,9 @@ func unified(root string) bool {
 	return err == nil
 }
 
-// memoryLimited reports whether the kernel can limit a cgroup's memory. Some kernels start without this controller.
-func memoryLimited(root string) bool {
+// CanLimitMemory reports whether the kernel can limit a cgroup's memory. Some kernels start without this controller. root is the mount
+// point of the cgroups.
+func CanLimitMemory(root string) bool {
 	if controllers, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil {
 		return slices.Contains(strings.Fields(string(controllers)), "memory")
 	}

@@ -34,7 +34,7 @@ func systemctl(ctx context.Context, args ...string) error {
 }
 
 // runsInstalled reports whether the daemon is a process of the installed program.
-func runsInstalled(ctx context.Context) bool {
+func runsInstalled(ctx context.Context, program string) bool {
 	pid, _ := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", unitName).Output() // without an answer, no process is found
 	running, err := os.Stat(filepath.Join("/proc", strings.TrimSpace(string(pid)), "exe"))
 	installed, installedErr := os.Stat(program)
@@ -42,8 +42,8 @@ func runsInstalled(ctx context.Context) bool {
 }
 
 // startDaemon starts the daemon of the installed program, unless that runs, and returns its state.
-func startDaemon(ctx context.Context, s *iostreams.Streams) (*localv1.InfoResponse, error) {
-	if !runsInstalled(ctx) {
+func startDaemon(ctx context.Context, s *iostreams.Streams, program string) (*localv1.InfoResponse, error) {
+	if !runsInstalled(ctx, program) {
 		s.Info("starting the daemon")
 		if err := systemctl(ctx, "restart", unitName); err != nil {
 			return nil, err

@@ -2,38 +2,29 @@ package install
 
 import (
 	"os"
-	"regexp"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/host"
 )
 
 // dirs are the directories of the daemon.
 type dirs struct{ state, run string }
 
-var defaultDirs = dirs{state: "/var/lib/skep", run: conn.DefaultRunDir}
+var defaultDirs = dirs{state: host.DefaultStateDir, run: conn.DefaultRunDir}
 
-// readDirs returns those that the settings of this host give the daemon.
-func readDirs() dirs {
+// readSettings returns the content of the file with the flags of the daemon.
+func readSettings() string {
 	text, err := os.ReadFile(settings)
 	if err != nil {
 		text, _ = os.ReadFile(keptSettings) // without both, the defaults apply
 	}
-	return dirsOf(string(text))
+	return string(text)
 }
 
-var (
-	comment = regexp.MustCompile(`(?m)^\s*[#;].*`)
-	dirFlag = regexp.MustCompile(`--(state|run)-dir[=\s]+["']?([^\s"']+)`)
-)
+// readDirs returns the directories that the settings of this host give the daemon.
+func readDirs() dirs { return dirsOf(readSettings()) }
 
 func dirsOf(settings string) dirs {
-	d := defaultDirs
-	for _, flag := range dirFlag.FindAllStringSubmatch(comment.ReplaceAllString(settings, ""), -1) {
-		if flag[1] == "state" {
-			d.state = flag[2]
-		} else {
-			d.run = flag[2]
-		}
-	}
-	return d
+	flags := host.ParseSettings(settings)
+	return dirs{state: flags.StateDir, run: flags.RunDir}
 }

@@ -1,6 +1,6 @@
 // Package install contains "ctl install" and "ctl uninstall", for the one file: a ctl that contains its container runtime.
 //
-// It owns the files below /usr/local and the systemd unit. The daemon owns the node.
+// It owns the files below /usr/local or /opt, and the systemd unit. The daemon owns the node.
 //
 // Invariant: the list of installed files names a file before it is written. So both commands can be repeated after an
 // interruption at any point.
@@ -20,33 +20,29 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/completion"
+	"github.com/skep-project/skep/cli/host"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
-	"github.com/skep-project/skep/internal/nftversion"
-	"github.com/skep-project/skep/internal/selinux"
+	"github.com/skep-project/skep/internal/installdir"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
-// Paths on the host.
+// Paths on the host. Package installdir has the others.
 const (
-	program  = "/usr/local/bin/ctl"
-	libDir   = "/usr/local/lib/skep"
-	previous = libDir + "/ctl.previous"
-	newer    = libDir + "/ctl.newer" // the program that --previous has replaced
-	listFile = libDir + "/installed"
 	unit     = "/etc/systemd/system/skep.service"
-	settings = "/etc/default/skep"
+	settings = host.SettingsFile
 	packaged = "/usr/lib/skep/ctl"
 )
 
+// completions has the paths below the directory "share", by shell.
 var completions = map[string]string{
-	"bash": "/usr/local/share/bash-completion/completions/ctl",
-	"zsh":  "/usr/local/share/zsh/site-functions/_ctl",
-	"fish": "/usr/local/share/fish/vendor_completions.d/ctl.fish",
+	"bash": "/bash-completion/completions/ctl",
+	"zsh":  "/zsh/site-functions/_ctl",
+	"fish": "/fish/vendor_completions.d/ctl.fish",
 }
 
 // Command returns "ctl install". app returns the commands for the manual pages.
@@ -54,7 +50,8 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 	return &cli.Command{
 		Name:  "install",
 		Usage: "install this program on this host, or upgrade to it, and start the daemon",
-		Description: "The program is copied to " + program + ", with a systemd unit, completion and manual pages. " +
+		Description: "The program is copied to " + installdir.Usual.Program() + ", with a systemd unit, completion and manual pages. " +
+			"If " + string(installdir.Usual) + " is read-only, the program is " + installdir.Fallback.Program() + ". " +
 			"A daemon of another version is restarted, and its containers keep running. The command can be repeated.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; it starts with the host"},
@@ -91,7 +88,7 @@ func checkHost(c *cli.Context) error {
 	case !exists("/run/systemd/system"):
 		return iostreams.WithHint(fmt.Errorf("%s: this host does not run systemd", name), `let its init system start "ctl daemon"`)
 	}
-	return os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin") // su keeps a PATH without them
+	return host.AddSystemPath()
 }
 
 func exists(path string) bool {
@@ -115,12 +112,13 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 		return fmt.Errorf("install: %w", err)
 	}
 	defer held.Close()
-	files, err := filesOf(s, app)
+	prefix := installdir.Find()
+	files, err := filesOf(s, app, prefix)
 	if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
-	host := installation{list: listFile, warn: s.Warn}
-	if err := checkUnit(host, files[0]); err != nil {
+	in := installation{list: prefix.List(), warn: s.Warn}
+	if err := checkUnit(in, files[0]); err != nil {
 		return err
 	}
 	// Here, so that a full disk stops the installation before it changes anything, and the restart is short.
@@ -130,7 +128,7 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 		return fmt.Errorf("install: %w", err)
 	}
 	if err = forgetPackage(ctx); err == nil {
-		err = writeFiles(host, files, o)
+		err = writeFiles(in, prefix, files, o)
 	}
 	if err == nil {
 		err = errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "reenable", unitName)) // replaces the link of a removed package
@@ -138,24 +136,22 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	if err != nil {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), "remove the cause and repeat the command; a daemon that runs is not changed yet")
 	}
-	if err := nftversion.CheckProgram(ctx); err != nil {
-		s.Warn(err.Error() + "; until then, this host runs only services with --network host")
+	if prefix == installdir.Fallback {
+		s.Info("the program is %s, because %s was read-only", prefix.Program(), installdir.Usual)
 	}
-	if selinux.Enabled() {
-		s.Warn("SELinux " + selinux.Notice)
-	}
+	host.WarnOfProblems(ctx, s, host.ParseSettings(readSettings()))
 	if o.noStart {
 		return s.Println("Installed %s. To start its daemon: systemctl restart skep", version.Version)
 	}
-	return start(ctx, s, o)
+	return start(ctx, s, prefix, o)
 }
 
 // checkUnit returns an error if the next unit cannot replace that of the host. With other flags, the daemon may not find its node.
-func checkUnit(host installation, next file) error {
+func checkUnit(in installation, next file) error {
 	if target, _ := os.Readlink(next.path); target == os.DevNull {
 		return iostreams.WithHint(errors.New("install: the unit skep.service is masked"), "systemctl unmask skep")
 	}
-	listed, err := host.entries()
+	listed, err := in.entries()
 	text, has := read(next.path)
 	if err != nil || slices.Contains(listed, has) {
 		return err
@@ -171,16 +167,16 @@ func checkUnit(host installation, next file) error {
 }
 
 // start starts the daemon and reports the state of its node.
-func start(ctx context.Context, s *iostreams.Streams, o options) error {
-	info, err := startDaemon(ctx, s)
+func start(ctx context.Context, s *iostreams.Streams, prefix installdir.Prefix, o options) error {
+	info, err := startDaemon(ctx, s, prefix.Program())
 	if err == nil && info.GetState() == localv1.State_STATE_ERROR {
 		err = fmt.Errorf("the daemon runs, but its node does not: %s", info.GetError())
 	}
 	hint := `"journalctl -u skep" shows the reason`
 	switch {
 	case err != nil && o.goingBack:
-		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint+`, and "`+newer+` install" returns to the newer version`)
-	case err != nil && exists(previous):
+		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint+`, and "`+prefix.Newer()+` install" returns to the newer version`)
+	case err != nil && exists(prefix.Previous()):
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint+`, and "ctl install --previous" goes back`)
 	case err != nil:
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint)
@@ -193,12 +189,12 @@ func start(ctx context.Context, s *iostreams.Streams, o options) error {
 }
 
 // writeFiles writes the files of this version, and keeps the program that it replaces.
-func writeFiles(host installation, files []file, o options) error {
-	kept := previous
+func writeFiles(in installation, prefix installdir.Prefix, files []file, o options) error {
+	kept := prefix.Previous()
 	if o.goingBack {
-		kept = newer
+		kept = prefix.Newer()
 	}
-	if err := host.keepReplaced(files[len(files)-1], kept); err != nil {
+	if err := in.keepReplaced(files[len(files)-1], kept); err != nil {
 		return err
 	}
 	if !exists(settings) { // it is the operator's from now on
@@ -206,35 +202,36 @@ func writeFiles(host installation, files []file, o options) error {
 			return err
 		}
 	}
-	if err := host.update(files); err != nil || o.goingBack {
+	if err := in.update(files); err != nil || o.goingBack {
 		return err
 	}
-	return removeFile(newer)
+	return removeFile(prefix.Newer())
 }
 
 // filesOf returns the files of this version: the unit first, and the program last.
-func filesOf(s *iostreams.Streams, app *cli.App) ([]file, error) {
-	files := []file{{path: unit, data: []byte(strings.ReplaceAll(packaging.Unit, "/usr/bin/ctl", program)), mode: 0o644, editable: true}}
+func filesOf(s *iostreams.Streams, app *cli.App, prefix installdir.Prefix) ([]file, error) {
+	files := []file{{path: unit, data: []byte(strings.ReplaceAll(packaging.Unit, "/usr/bin/ctl", prefix.Program())), mode: 0o644, editable: true}}
 	for shell, path := range completions {
 		script, err := completion.Script(shell)
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, file{path: path, data: script, mode: 0o644})
+		files = append(files, file{path: prefix.Share() + path, data: script, mode: 0o644})
 	}
 	pages, err := man.Pages(app, man.ThisBuild(s))
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range pages {
-		files = append(files, file{path: p.PathIn("/usr/local/share/man"), data: []byte(p.Text), mode: 0o644})
+		files = append(files, file{path: p.PathIn(prefix.Share() + "/man"), data: []byte(p.Text), mode: 0o644})
 	}
 	self, err := os.ReadFile(bundle.Self)
-	return append(files, file{path: program, data: self, mode: 0o755}), err
+	return append(files, file{path: prefix.Program(), data: self, mode: 0o755}), err
 }
 
 // goBack lets the previous program install itself, because only it has its unit and its runtime.
 func goBack(ctx context.Context, s *iostreams.Streams, noStart bool) error {
+	previous := installdir.Find().Previous()
 	cmd := exec.CommandContext(ctx, previous, "install", "--"+goingBackFlag, fmt.Sprintf("--no-start=%t", noStart))
 	cmd.Stdout, cmd.Stderr = s.Out, s.Err
 	err := cmd.Run()

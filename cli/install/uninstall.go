@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/bundle"
+	"github.com/skep-project/skep/internal/installdir"
 	"github.com/skep-project/skep/packaging"
 )
 
@@ -47,7 +48,8 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) err
 		return fmt.Errorf("uninstall: %w", err)
 	}
 	defer held.Close()
-	if !exists(listFile) && (!purge || !exists(defaultDirs.state)) {
+	prefix := installdir.Find()
+	if !exists(prefix.List()) && (!purge || !exists(defaultDirs.state)) {
 		return errors.New(`uninstall: "ctl install" has installed nothing on this host`)
 	}
 	if readDirs() != defaultDirs {
@@ -58,12 +60,12 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) err
 		return iostreams.WithHint(errors.New("uninstall: this node is a manager or the witness, and the swarm may need it"),
 			`demote it first with "ctl node demote NODE"; the last manager ends the swarm with "ctl swarm leave --force"`)
 	}
-	err = stopNode(ctx, s)
+	err = stopNode(ctx, s, prefix.Program())
 	if err == nil && purge {
 		err = deleteNode()
 	}
 	if err == nil {
-		err = removeInstallation(ctx, s)
+		err = removeInstallation(ctx, s, prefix)
 	}
 	switch {
 	case err != nil:
@@ -75,7 +77,7 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) err
 }
 
 // stopNode ends all processes of the node, and keeps the daemon from starting with the host.
-func stopNode(ctx context.Context, s *iostreams.Streams) error {
+func stopNode(ctx context.Context, s *iostreams.Streams, program string) error {
 	if exists(unit) {
 		if err := systemctl(ctx, "disable", unitName); err != nil {
 			return err
@@ -166,18 +168,18 @@ func mountBelow(mounts []*mountinfo.Info, dir string) string {
 }
 
 // removeInstallation removes the files, the list last.
-func removeInstallation(ctx context.Context, s *iostreams.Streams) error {
-	host := installation{list: listFile, warn: s.Warn}
-	listed, err := host.entries()
+func removeInstallation(ctx context.Context, s *iostreams.Streams, prefix installdir.Prefix) error {
+	in := installation{list: prefix.List(), warn: s.Warn}
+	listed, err := in.entries()
 	if err != nil {
 		return err
 	}
 	parents := bundle.Parents(defaultDirs.state)
-	if err := errors.Join(bundle.RemoveUnused(parents, ""), removeFile(previous), removeFile(newer), host.removeFiles(listed)); err != nil {
+	if err := errors.Join(bundle.RemoveUnused(parents, ""), removeFile(prefix.Previous()), removeFile(prefix.Newer()), in.removeFiles(listed)); err != nil {
 		return err
 	}
-	err = errors.Join(removeFile(listFile), systemctl(ctx, "daemon-reload"))
-	for _, dir := range append(parents, libDir) {
+	err = errors.Join(removeFile(prefix.List()), systemctl(ctx, "daemon-reload"))
+	for _, dir := range append(parents, installdir.Usual.Lib(), installdir.Fallback.Lib()) {
 		_ = os.Remove(dir) // fails if an operator has files there
 	}
 	return err

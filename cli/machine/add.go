@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/internal/hostreport"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -143,6 +144,9 @@ func (a *addition) add(ctx context.Context) error {
 		}
 		return a.run(ctx, h, a.steps(h, labels[h])...)
 	})
+	for _, h := range fresh { // also if the host has not joined, because a problem can be the cause
+		a.warnOfProblems(h, cluster.GetCluster().GetSpec().GetNetworks())
+	}
 	return a.report(ctx, fresh, errs)
 }
 
@@ -286,6 +290,7 @@ func (j *job) installSteps(h *host) []step {
 	return []step{
 		{name: "copy", do: h.copy, undo: h.unstage},
 		{name: "install", do: func(ctx context.Context) error { return j.installOnFreeHost(ctx, h) }, undo: h.undoInstall},
+		{name: "check the host", do: h.check},
 	}
 }
 
@@ -298,7 +303,7 @@ func (j *job) cleanUp(ctx context.Context, hosts []*host) {
 	defer stop()
 	for i, err := range j.each(context.WithoutCancel(ctx), hosts, func(h *host) error { return h.unstage(ctx) }) {
 		if err != nil {
-			j.s.Warn(fmt.Sprintf("%s: remove %s: %v", hosts[i].name, stagingDir, err))
+			j.s.Warn(fmt.Sprintf("%s: remove %s: %v", hosts[i].name, hosts[i].stagingDir(), err))
 		}
 	}
 }
@@ -360,8 +365,8 @@ const (
 // checkNetworks warns of faults in the container networks of new nodes, such as a blocked UDP port.
 func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 	faults := j.each(ctx, hosts, func(h *host) error {
-		if err := h.facts.checkNft(); err != nil {
-			return err
+		if h.hasProblem(hostreport.Networks) {
+			return nil // it was reported
 		}
 		limited, stop := context.WithTimeout(ctx, networkTime)
 		defer stop()

@@ -275,17 +275,6 @@ func TestAddWarnsOfANetworkThatItCouldNotCheck(t *testing.T) {
 	})
 }
 
-func TestAddWarnsOfAMissingOrOldNft(t *testing.T) {
-	for version, want := range map[string]string{"": "b: the program nft is missing", "nftables v1.0.2 (Lester Gooch)": "b: nftables 1.0.2 is too old"} {
-		inWorld(t, "m1 b", func(w *world) {
-			w.hosts["b"].extra["nft"] = version
-			if w.must(w.add(worker, w.own(v1), "b")); !strings.Contains(w.err.String(), want) {
-				t.Errorf("got the messages %q, want %q", w.err.String(), want)
-			}
-		})
-	}
-}
-
 func (w *world) newFounding() *founding {
 	dir := w.t.TempDir()
 	return &founding{job: w.job, source: w.own(v1), host: typed("b")[0], contexts: contextstore.Open(func(string) string { return dir }), context: "b", user: "admin", ttl: time.Hour}

@@ -176,7 +176,7 @@ func (d userData) script() string {
 	return fmt.Sprintf(`#!/bin/sh
 # Installs Skep, and lets this host join a swarm as a worker. It contains a join token.
 set -eu
-PATH=$PATH:/usr/local/bin
+PATH=$PATH:/usr/local/bin:/opt/bin
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"

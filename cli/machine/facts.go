@@ -9,22 +9,20 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/nftversion"
+	"github.com/skep-project/skep/internal/installdir"
 	"github.com/skep-project/skep/internal/release"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
-// Paths on a host.
+// Paths on a host. Package installdir has those of the one file.
 const (
-	installedProgram = "/usr/local/bin/ctl"
-	previousProgram  = "/usr/local/lib/skep/ctl.previous"
-	packagedProgram  = "/usr/lib/skep/ctl"
-	installedList    = "/usr/local/lib/skep/installed"
-	stateDir         = "/var/lib/skep"
-	settingsFile     = "/etc/default/skep"
-	// stagingDir has the file that is about to be installed. Many hosts run no programs from /tmp.
-	stagingDir = "/usr/local/lib/skep-incoming"
+	packagedProgram = "/usr/lib/skep/ctl"
+	stateDir        = "/var/lib/skep"
+	settingsFile    = "/etc/default/skep"
 )
+
+// foundPrefix is the prefix in a script that begins with installdir.FindScript.
+const foundPrefix installdir.Prefix = "$prefix"
 
 // Arguments of the ctl on a host. ownDaemon overrides the context that root has selected there.
 const (
@@ -34,11 +32,11 @@ const (
 )
 
 // inspectScript prints the facts. It changes nothing.
-const inspectScript = `echo system=$(uname -s); echo architecture=$(uname -m); echo name="$(uname -n)"
+var inspectScript = installdir.FindScript() + `; echo prefix=$prefix
+echo system=$(uname -s); echo architecture=$(uname -m); echo name="$(uname -n)"
 echo boot=$(cat /proc/sys/kernel/random/boot_id)
 [ -d /run/systemd/system ] && echo systemd=yes
-echo nft="$(nft --version)"
-echo programSpace=$(df -Pk /usr/local | tail -n 1)
+echo programSpace=$(df -Pk $prefix | tail -n 1)
 echo stateSpace=$( (df -Pk ` + stateDir + ` || df -Pk /var/lib) | tail -n 1)
 [ -e ` + settingsFile + ` ] && echo settings=yes
 [ -e ` + settingsFile + ` ] || [ -n "$(ls -A ` + stateDir + `; ls -A /var/log/skep)" ] && echo data=yes
@@ -46,12 +44,12 @@ echo stateSpace=$( (df -Pk ` + stateDir + ` || df -Pk /var/lib) | tail -n 1)
 if [ -e ` + packagedProgram + ` ]; then
 	ctl=` + packagedProgram + `
 	if dpkg-query -S $ctl >/dev/null; then echo format=deb; else echo format=rpm; fi
-elif [ -e ` + installedProgram + ` ] && [ -e ` + installedList + ` ]; then
-	ctl=` + installedProgram + `
+elif [ -e ` + foundPrefix.Program() + ` ] && [ -e ` + foundPrefix.List() + ` ]; then
+	ctl=` + foundPrefix.Program() + `
 	echo format=one file; echo sum=$(sha256sum <$ctl)
-	echo previous="$(` + previousProgram + ownDaemon + versionArgs + `)"
+	echo previous="$(` + foundPrefix.Previous() + ownDaemon + versionArgs + `)"
 else
-	[ -e ` + installedProgram + ` ] && echo foreign=yes
+	[ -e ` + foundPrefix.Program() + ` ] && echo foreign=yes
 	exit 0
 fi
 echo build="$($ctl` + ownDaemon + versionArgs + `)"
@@ -61,8 +59,8 @@ echo info="$($ctl` + ownDaemon + infoArgs + `)"`
 type facts struct {
 	system, architecture, name, boot string
 	systemd                          bool
-	// nft is the output of "nft --version", or "" without that program.
-	nft string
+	// prefix is the place of the one file, also before its installation.
+	prefix installdir.Prefix
 	// programSpace and stateSpace are the free bytes for the program and the node, or -1 if they are unknown.
 	programSpace, stateSpace int64
 	// data means that the host has settings, state or logs of Skep. identity means that these include a node.
@@ -107,10 +105,13 @@ const (
 func parseFacts(text string) facts {
 	v := fields(text, "=")
 	f := facts{
-		system: v["system"], architecture: v["architecture"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: rpc.OneLine(v["nft"], 100),
+		system: v["system"], architecture: v["architecture"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", prefix: installdir.Usual,
 		programSpace: freeBytes(v["programSpace"]), stateSpace: freeBytes(v["stateSpace"]),
 		data: v["data"] != "", identity: v["identity"] != "", settings: v["settings"] != "", foreign: v["foreign"] != "",
 		build: parseBuild(v["build"]), previous: parseBuild(v["previous"]), daemon: parseInfo(v["info"]),
+	}
+	if v["prefix"] == string(installdir.Fallback) { // the text of a host must not become a path in a script
+		f.prefix = installdir.Fallback
 	}
 	f.sum, _, _ = strings.Cut(v["sum"], " ")
 	if format := release.Format(v["format"]); format == release.OneFile || format == release.Deb || format == release.RPM {
@@ -173,23 +174,11 @@ func (f facts) checkSystem(space int64) error {
 	case !f.systemd:
 		return iostreams.WithHint(errors.New("it does not run systemd"), `copy ctl there, and let its init system start "ctl daemon"`)
 	case f.foreign:
-		return iostreams.WithHint(errors.New(`it has a file `+installedProgram+` that is not from "ctl install"`), "move that file away, or run its \"install\" if it is Skep's")
+		return iostreams.WithHint(errors.New(`it has a file `+f.prefix.Program()+` that is not from "ctl install"`), "move that file away, or run its \"install\" if it is Skep's")
 	case f.programSpace >= 0 && f.programSpace < programSpace:
-		return fmt.Errorf("%s are free in /usr/local, want %s", formatter.Bytes(f.programSpace), formatter.Bytes(programSpace))
+		return fmt.Errorf("%s are free in %s, want %s", formatter.Bytes(f.programSpace), f.prefix, formatter.Bytes(programSpace))
 	case f.stateSpace >= 0 && f.stateSpace < space:
 		return fmt.Errorf("%s are free in %s, want %s", formatter.Bytes(f.stateSpace), stateDir, formatter.Bytes(space))
-	}
-	return nil
-}
-
-// checkNft returns an error if the host cannot run tasks with networks. Such a host may still join.
-func (f facts) checkNft() error {
-	err := nftversion.CheckOutput(f.nft)
-	if f.nft == "" {
-		err = nftversion.ErrNoProgram
-	}
-	if err != nil {
-		return fmt.Errorf("%w; until then, the host runs only services with --network host", err)
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func call[A proto.Message](ctx context.Context, w *world, method func() (A, erro
 
 func (w *world) GetCluster(context.Context, *controlv1.GetClusterRequest, ...option) (*controlv1.GetClusterResponse, error) {
 	return &controlv1.GetClusterResponse{
-		Cluster: &modelv1.Cluster{Fips: w.fips}, ManagerAddresses: []string{"192.0.2.1:2377"}, FeatureLevel: &controlv1.FeatureLevelStatus{Level: w.level},
+		Cluster: &modelv1.Cluster{Fips: w.fips, Spec: &modelv1.ClusterSpec{Networks: w.networks}}, ManagerAddresses: []string{"192.0.2.1:2377"}, FeatureLevel: &controlv1.FeatureLevelStatus{Level: w.level},
 	}, nil
 }
 

@@ -50,9 +50,10 @@ type world struct {
 	// copies are volumes of each node, with whether a pin on another node has their name.
 	copies map[string]bool
 	// silent is true if no node answers the request for its volumes.
-	silent bool
-	level  uint32
-	fips   bool
+	silent   bool
+	level    uint32
+	fips     bool
+	networks *modelv1.NetworkSettings
 	// events has what has changed a host or the swarm, such as "b install" and "AcceptNode".
 	events []string
 	// after runs once after an event, and returns its error.
@@ -162,6 +163,7 @@ type fakeHost struct {
 	name      string
 	reachedAt address
 	extra     map[string]string // replaces facts
+	report    string            // the output of "ctl host check"
 
 	format                    release.Format
 	staged, program, previous string
@@ -179,7 +181,7 @@ func (*fakeHost) close() {}
 
 // scriptNames has a part of each script with its name. The first match counts.
 var scriptNames = [][2]string{
-	{"uname -s", "inspect"}, {"/dev/tcp", "port"}, {"info --timeout", "info"}, {"version --timeout", "version"}, {"sha256sum", "copy"}, {"rm -rf", "unstage"},
+	{"uname -s", "inspect"}, {"host check", "check"}, {"/dev/tcp", "port"}, {"info --timeout", "info"}, {"version --timeout", "version"}, {"sha256sum", "copy"}, {"rm -rf", "unstage"},
 	{"uninstall --purge", "purge"}, {"uninstall", "uninstall"}, {"dpkg --remove", "uninstall"}, {"dpkg --purge", "purge"}, {"--previous", "back"}, {"ctl install", "install"}, {"dpkg --force-confold -i", "dpkg"},
 	{"swarm join", "join"}, {"swarm leave", "leave"}, {"swarm init", "init"}, {"node update", "label"}, {"user create", "user"},
 	{"--fips", "fips"}, {"rm -f /etc/default/skep", "unset"}, {"MainPID", "start"}, {"systemctl restart", "restart"}, {"systemctl reboot", "reboot"},
@@ -235,7 +237,7 @@ func (h *fakeHost) read(name string) (out string, err error) {
 	case "inspect":
 		yes := map[bool]string{true: "yes"}
 		facts := map[string]string{
-			"system": "Linux", "architecture": runtime.GOARCH, "name": h.name, "systemd": "yes", "nft": "nftables v1.0.6 (Lester Gooch #5)", "data": yes[h.data], "identity": yes[h.node != nil],
+			"system": "Linux", "architecture": runtime.GOARCH, "name": h.name, "systemd": "yes", "data": yes[h.data], "identity": yes[h.node != nil],
 			"format": string(h.format), "build": buildOf(h.program), "previous": buildOf(h.previous), "info": h.info(),
 		}
 		if h.format == release.OneFile {
@@ -246,6 +248,8 @@ func (h *fakeHost) read(name string) (out string, err error) {
 			out += key + "=" + value + "\n"
 		}
 		return out, nil
+	case "check":
+		return h.report, nil
 	case "port":
 		return map[bool]string{true: "blocked\n"}[h.blocked], nil
 	case "version":

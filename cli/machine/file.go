@@ -66,7 +66,7 @@ func (j *job) readVersion(ctx context.Context, src *source, hosts []*host) error
 	h.payload = file
 	defer j.cleanUp(ctx, hosts[:1])
 	err := j.one(ctx, h, step{name: "copy", do: h.copy}, step{name: "try the program", do: func(ctx context.Context) error {
-		out, err := h.shell.run(ctx, file.versionScript(), nil)
+		out, err := h.shell.run(ctx, h.versionScript(), nil)
 		if src.version = parseBuild(out).Version; err == nil && src.version == "" {
 			return fmt.Errorf("%s is no ctl of Skep", src.name)
 		}

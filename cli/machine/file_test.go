@@ -20,7 +20,7 @@ func TestACtlOfACommitAsksForAFileAndNotForItsRelease(t *testing.T) {
 }
 
 func TestAnEmptyHostGetsASingleFileOrPackage(t *testing.T) {
-	for format, program := range map[release.Format]string{release.OneFile: installedProgram, release.Deb: packagedProgram} {
+	for format, program := range map[release.Format]string{release.OneFile: "/usr/local/bin/ctl", release.Deb: packagedProgram} {
 		inWorld(t, "m1 b", func(w *world) {
 			w.failAt("b join")
 			wantError(t, w.add(worker, w.file(format, v1), "b"), "it broke; the changes were undone")

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/release"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -23,6 +24,8 @@ type host struct {
 	node  *controlv1.NodeView
 	shell shell
 	facts facts
+	// problems are what "ctl host check" has found after the installation.
+	problems []hostreport.Result
 	// payload is the file to install. It is nil if the host has it.
 	payload *payload
 	status  status
@@ -74,7 +77,18 @@ func (h *host) program() string {
 	if h.facts.packaged() || h.payload != nil && h.payload.format != release.OneFile {
 		return packagedProgram
 	}
-	return installedProgram
+	return h.facts.prefix.Program()
+}
+
+// stagingDir returns the directory for the file that is about to be installed. Many hosts run no programs from /tmp.
+func (h *host) stagingDir() string { return h.facts.prefix.Lib() + "-incoming" }
+
+// staged returns the path of the payload on the host.
+func (h *host) staged() string {
+	if h.payload.format == release.OneFile {
+		return h.stagingDir() + "/ctl"
+	}
+	return h.stagingDir() + "/skep." + string(h.payload.format)
 }
 
 // ctl returns the script that calls the daemon of the host.
@@ -85,7 +99,7 @@ func (h *host) info(ctx context.Context) (daemonInfo, error) {
 	return parseInfo(out), err
 }
 
-// copy sends the payload to stagingDir.
+// copy sends the payload to the staging directory.
 func (h *host) copy(ctx context.Context) error {
 	p := h.payload
 	if p == nil {
@@ -100,7 +114,7 @@ func (h *host) copy(ctx context.Context) error {
 	if p.compressed {
 		write = "gzip -dc"
 	}
-	script := fmt.Sprintf("%s && mkdir -p -m 700 %s && %s >%[4]s && chmod 700 %[4]s && sha256sum <%[4]s", unstageScript, stagingDir, write, p.staged())
+	script := fmt.Sprintf("rm -rf %[1]s && (umask 022 && mkdir -p -m 700 %[1]s) && %[2]s >%[3]s && chmod 700 %[3]s && sha256sum <%[3]s", h.stagingDir(), write, h.staged())
 	out, err := h.change(ctx, script, &upload{from: f, size: p.size, status: &h.status, interrupted: ctx.Err})
 	if sum, _, _ := strings.Cut(out, " "); err == nil && sum != p.sum {
 		return errors.New("the file on the host differs from the one that was sent")
@@ -126,11 +140,9 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-const unstageScript = "rm -rf " + stagingDir
-
 // unstage removes the copy.
 func (h *host) unstage(ctx context.Context) error {
-	_, err := h.change(ctx, unstageScript, nil)
+	_, err := h.change(ctx, "rm -rf "+h.stagingDir(), nil)
 	return err
 }
 
@@ -155,13 +167,13 @@ func (h *host) installScript() string {
 	case h.payload == nil && h.facts.packaged():
 		return start
 	case h.payload == nil:
-		return installedProgram + " install"
+		return h.program() + " install"
 	case h.payload.format == release.Deb:
-		return "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i " + h.payload.staged() + " && " + start
+		return "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i " + h.staged() + " && " + start
 	case h.payload.format == release.RPM:
-		return "rpm -U --oldpackage --replacepkgs " + h.payload.staged() + " && " + start
+		return "rpm -U --oldpackage --replacepkgs " + h.staged() + " && " + start
 	}
-	return h.payload.staged() + " install"
+	return h.staged() + " install"
 }
 
 // install installs the payload and waits until the daemon answers.
@@ -202,16 +214,16 @@ func (h *host) undoInstall(ctx context.Context) error {
 	case format == release.Deb:
 		script = "! dpkg-query -W skep || dpkg --purge skep"
 	case h.facts.data:
-		script = fmt.Sprintf("if [ -e %s ]; then %s uninstall; fi", installedList, h.payload.staged())
+		script = fmt.Sprintf("if [ -e %s ]; then %s uninstall; fi", h.facts.prefix.List(), h.staged())
 	default:
-		script = fmt.Sprintf("if [ -e %s ] || [ -e %s ]; then %s uninstall --purge; fi", installedList, stateDir, h.payload.staged())
+		script = fmt.Sprintf("if [ -e %s ] || [ -e %s ]; then %s uninstall --purge; fi", h.facts.prefix.List(), stateDir, h.staged())
 	}
 	_, err := h.change(ctx, script, nil)
 	return err
 }
 
-// uninstallScript removes Skep from a host.
-func uninstallScript(format release.Format, purge bool) (string, error) {
+// uninstallScript removes Skep from a host. program is the command for its ctl.
+func uninstallScript(format release.Format, program string, purge bool) (string, error) {
 	switch {
 	case format == release.RPM && purge:
 		return "", iostreams.WithHint(errors.New("it has the rpm package, which cannot purge"), "repeat the command without --purge, and delete "+stateDir+" on the host")
@@ -222,9 +234,9 @@ func uninstallScript(format release.Format, purge bool) (string, error) {
 	case format == release.Deb:
 		return "dpkg --remove skep", nil
 	case purge:
-		return installedProgram + " uninstall --purge", nil
+		return program + " uninstall --purge", nil
 	}
-	return installedProgram + " uninstall", nil
+	return program + " uninstall", nil
 }
 
 // leave ends the membership of the host, or its request to join. It kills containers.

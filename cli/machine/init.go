@@ -94,13 +94,11 @@ func (f *founding) init(ctx context.Context) error {
 	if err == nil {
 		err = f.one(ctx, h, append(f.installSteps(h), step{name: "create the swarm", do: f.createSwarm, undo: h.leave}, step{name: "create the user", do: f.createUser})...)
 	}
+	f.warnOfProblems(h, nil)
 	if err != nil {
 		return err
 	}
 	f.cleanUp(ctx, []*host{h})
-	if err := h.facts.checkNft(); err != nil {
-		f.s.Warn(h.name + ": " + err.Error())
-	}
 	return f.report(ctx)
 }
 

@@ -97,7 +97,7 @@ func (u *upgrade) printUpgrade(hosts []*host) error {
 	for _, h := range hosts {
 		switch l.next(); {
 		case u.toKept():
-			l.on(h.name, backScript)
+			l.on(h.name, "ctl"+backArgs)
 		case u.back:
 			l.install(h, u.source, "--previous")
 		default:
@@ -124,7 +124,7 @@ func (j *job) printRestart(hosts []*host, reboot bool) error {
 
 func (j *job) printRemove(hosts []*host, purge bool) error {
 	var l listing
-	uninstall, err := uninstallScript(release.OneFile, purge)
+	uninstall, err := uninstallScript(release.OneFile, "ctl", purge)
 	if err != nil {
 		return err
 	}

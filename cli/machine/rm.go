@@ -72,7 +72,7 @@ func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
 		return alsoHint(err, `"ctl node rm" removes a node whose host is gone`)
 	}
 	err = j.inspectNodes(ctx, hosts, func(h *host) error {
-		_, err := uninstallScript(h.facts.format, purge)
+		_, err := uninstallScript(h.facts.format, h.program(), purge)
 		if h.facts.identity && h.facts.daemon.Swarm.LocalNodeState == "" {
 			return iostreams.WithHint(errors.New("its daemon does not run, so the node cannot leave"), `start it with "ctl machine restart `+h.name+`"`)
 		}
@@ -177,7 +177,7 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 	}
 	if h.facts.format != "" {
 		steps = append(steps, step{name: "uninstall", do: func(ctx context.Context) error {
-			script, err := uninstallScript(h.facts.format, purge)
+			script, err := uninstallScript(h.facts.format, h.program(), purge)
 			if err == nil {
 				_, err = h.change(ctx, script, nil)
 			}

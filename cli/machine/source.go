@@ -63,26 +63,18 @@ type payload struct {
 	sum string
 }
 
-// staged returns the path on a host.
-func (p *payload) staged() string {
-	if p.format == release.OneFile {
-		return stagingDir + "/ctl"
-	}
-	return stagingDir + "/skep." + string(p.format)
-}
-
 // versionScript returns the script that prints the build of the staged program. It unpacks a package without installing it, with
 // the host's own package manager, because small hosts have neither cpio nor tar.
-func (p *payload) versionScript() string {
-	const root = stagingDir + "/root"
+func (h *host) versionScript() string {
+	root := h.stagingDir() + "/root"
 	var unpack string
-	switch p.format {
+	switch h.payload.format {
 	case release.Deb:
-		unpack = "dpkg-deb --extract " + p.staged() + " " + root
+		unpack = "dpkg-deb --extract " + h.staged() + " " + root
 	case release.RPM:
-		unpack = "rpm --root " + root + " --install --nodeps --noscripts --notriggers --noplugins --excludedocs " + p.staged()
+		unpack = "rpm --root " + root + " --install --nodeps --noscripts --notriggers --noplugins --excludedocs " + h.staged()
 	default:
-		return p.staged() + ownDaemon + versionArgs
+		return h.staged() + ownDaemon + versionArgs
 	}
 	return fmt.Sprintf("trap 'rm -rf %[1]s' EXIT; mkdir -p %[1]s && %[2]s >&2 && %[1]s%[3]s", root, unpack, packagedProgram+ownDaemon+versionArgs)
 }

@@ -218,7 +218,7 @@ func (u *upgrade) try(ctx context.Context, h *host, level uint32) error {
 		if h.payload == nil {
 			return nil
 		}
-		out, err := h.shell.run(ctx, h.payload.versionScript(), nil)
+		out, err := h.shell.run(ctx, h.versionScript(), nil)
 		if err != nil {
 			return err
 		}
@@ -233,12 +233,13 @@ func (u *upgrade) try(ctx context.Context, h *host, level uint32) error {
 	return nil
 }
 
-const backScript = installedProgram + " install --previous"
+// backArgs make the installed ctl return to the previous version.
+const backArgs = " install --previous"
 
 func (u *upgrade) upgradeOne(ctx context.Context, h *host) error {
 	script := h.installScript()
 	if u.toKept() {
-		script = backScript
+		script = h.program() + backArgs
 	}
 	install := step{name: "install", do: func(ctx context.Context) error {
 		_, err := h.change(ctx, script, nil)

@@ -313,7 +313,7 @@ func TestPrintShowsTheCommandsAndRunsNone(t *testing.T) {
 			"ctl swarm token create --quiet --role worker --ttl 10m0s --label skep.ssh=root@b:22 --label zone=a\n", "ctl swarm join --token-file - -- 192.0.2.1:2377\n",
 			"ctl swarm init\nctl node update --label-add skep.ssh=root@b:22 self\nctl user create --role admin", "ctl context use b\n",
 			"# on m2, ", "sh install.sh --from https://mirror.example/skep --key 'my key'\n", "# on m1, ", "# on " + idOf(w.nodes[2]),
-			"# on m2\nsystemctl reboot\n", "ctl node demote ", "ctl swarm leave\n/usr/local/bin/ctl uninstall --purge\n", "ctl node rm ",
+			"# on m2\nsystemctl reboot\n", "ctl node demote ", "ctl swarm leave\nctl uninstall --purge\n", "ctl node rm ",
 		} {
 			var found bool
 			if _, rest, found = strings.Cut(rest, want); !found {

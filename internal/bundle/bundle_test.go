@@ -106,6 +106,13 @@ func TestUnpackRefusesNoexec(t *testing.T) {
 	if _, err := Unpack(program, []string{noexec}); err == nil || !strings.Contains(err.Error(), noexec+" is mounted with noexec") {
 		t.Errorf("got the error %v, want one that names the mount", err)
 	}
+	if _, err := Locate(program, []string{noexec + "/runtime"}); err == nil {
+		t.Error("Locate has accepted a directory below the mount")
+	}
+	if dir, err := Locate(program, []string{noexec, other + "/runtime"}); err != nil || dir != filepath.Join(other, "runtime", firstID) {
+		t.Errorf("Locate with a second place: got %s, %v", dir, err)
+	}
+	wantEntries(t, other)
 	if dir, err := Unpack(program, []string{noexec, other}); err != nil || dir != filepath.Join(other, firstID) {
 		t.Errorf("with a second place: got %s, %v", dir, err)
 	}

@@ -11,30 +11,25 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/installdir"
 )
 
 // Unpack returns the directory with the runtime of a program, below the first of parents from which programs can run. It
 // writes the directory unless that exists. It returns [ErrNone] for a program without a runtime.
 func Unpack(program string, parents []string) (string, error) {
-	archive, err := zip.OpenReader(program)
-	if errors.Is(err, zip.ErrFormat) {
-		return "", ErrNone
-	}
+	archive, id, err := open(program)
 	if err != nil {
-		return "", fmt.Errorf("unpack the container runtime: %w", err)
+		return "", err
 	}
 	defer archive.Close() //nolint:errcheck // only read
-	id := comment.FindStringSubmatch(archive.Comment)
-	if id == nil {
-		return "", ErrNone
-	}
 	var errs []error
 	for _, parent := range parents {
 		if err := prepare(parent); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		dir := filepath.Join(parent, id[1])
+		dir := filepath.Join(parent, id)
 		if err := withLock(parent, func() error { return unpack(archive.File, dir) }); err != nil {
 			return "", fmt.Errorf("unpack the container runtime into %s: %w", parent, err)
 		}
@@ -43,11 +38,55 @@ func Unpack(program string, parents []string) (string, error) {
 	return "", fmt.Errorf("unpack the container runtime: %w", errors.Join(errs...))
 }
 
+// Locate returns the directory that [Unpack] would return, which need not exist. It writes nothing.
+func Locate(program string, parents []string) (string, error) {
+	archive, id, err := open(program)
+	if err != nil {
+		return "", err
+	}
+	_ = archive.Close() // only read
+	var errs []error
+	for _, parent := range parents {
+		nearest := installdir.Nearest(parent)
+		err := checkExecutable(nearest)
+		if err == nil && nearest != parent && installdir.IsReadOnly(nearest) {
+			err = fmt.Errorf("%s is read-only", nearest)
+		}
+		if err == nil {
+			return filepath.Join(parent, id), nil
+		}
+		errs = append(errs, err)
+	}
+	return "", errors.Join(errs...)
+}
+
+// open returns the archive in a program, and the id of its runtime. The caller closes the archive.
+func open(program string) (archive *zip.ReadCloser, id string, err error) {
+	archive, err = zip.OpenReader(program)
+	if errors.Is(err, zip.ErrFormat) {
+		return nil, "", ErrNone
+	}
+	if err != nil {
+		return nil, "", fmt.Errorf("unpack the container runtime: %w", err)
+	}
+	match := comment.FindStringSubmatch(archive.Comment)
+	if match == nil {
+		_ = archive.Close() // only read
+		return nil, "", ErrNone
+	}
+	return archive, match[1], nil
+}
+
 // prepare creates a directory, and returns an error if no program can run from it.
 func prepare(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	return checkExecutable(dir)
+}
+
+// checkExecutable returns an error if no program can run from a directory.
+func checkExecutable(dir string) error {
 	var mount unix.Statfs_t
 	if err := unix.Statfs(dir, &mount); err != nil {
 		return fmt.Errorf("%s: %w", dir, err)

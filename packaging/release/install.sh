@@ -9,6 +9,7 @@
 	from=$published
 	keys='@KEY@'
 	installed=/usr/local/bin/ctl
+	[ ! -e /opt/lib/skep/installed ] || installed=/opt/bin/ctl # the place on a host whose /usr/local is read-only
 	# Limits in MiB, for the program and for the other files. A larger file is refused.
 	max_program=1024 max_text=1
 

@@ -42,6 +42,7 @@ func TestTheOneFileFromInstallToPurge(t *testing.T) {
 		{"and the one file again", changeFromPackage},
 		{"uninstalling ends containers and keeps the node", uninstallFile},
 		{"purging leaves nothing", purgeFile},
+		{"with a read-only /usr, all of this happens below /opt", installBelowOpt},
 	})
 }
 
@@ -170,4 +171,17 @@ func purgeFile(s *fixture.Stage) {
 	s.MustExit("d1", "ctl swarm leave --force && ctl uninstall --purge", 1, "a file system is mounted at "+disk)
 	s.Must("d1", "ls "+disk+" && umount "+disk+" && ctl uninstall --purge", "table", "the node is deleted")
 	wantOutput(s, listPrograms+"; "+listOwnFiles, "")
+}
+
+func installBelowOpt(s *fixture.Stage) {
+	s.Must("d1", "mount -t tmpfs -o ro opt /opt && mount -o remount,bind,ro /usr")
+	s.Must("d1", firstFile+" host check", `works without "ctl install": /usr/local and /opt are read-only`)
+	s.Must("d1", "mount -o remount,rw /opt && mount -o remount,noexec /var/lib")
+	s.Must("d1", firstFile+" install", "the program is /opt/bin/ctl", "the daemon runs")
+	s.Must("d1", "ls /opt/lib/skep/runtime/*/runc && /opt/bin/ctl host check", "runtime          works\n")
+	s.Must("d1", "mount -o remount,bind,rw /usr") // an installation does not move
+	s.Must("d1", secondFile+" install && cmp "+secondFile+" /opt/bin/ctl")
+	s.Must("d1", "/opt/bin/ctl install --previous && cmp "+firstFile+" /opt/bin/ctl && readlink /proc/$(cat /run/skep.main)/exe", "/opt/bin/ctl\n")
+	s.Must("d1", "mount -o remount,bind,ro /usr && /opt/bin/ctl uninstall --purge", "the node is deleted")
+	wantOutput(s, listPrograms+"; "+listOwnFiles+"; find /opt ! -type d -o -name skep", "")
 }

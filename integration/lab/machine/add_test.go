@@ -27,6 +27,18 @@ func TestOneCommandAddsAnEmptyHost(t *testing.T) {
 	s.MustExit("a", "rm /root/.ssh/config && ctl machine ssh b 'hostname; exit 7'", 7, "b\n")
 }
 
+func TestAHostWithAReadOnlyUsrIsAddedAndRemoved(t *testing.T) {
+	testenv.Long(t)
+	s := newStage(t, "", "a", "b")
+	s.found()
+	s.Must("b", "mount -t tmpfs opt /opt && mount -o remount,bind,ro /usr && busybox httpd -p 7946")
+	s.long("a", "ctl machine add root@b", 0, "joined the swarm as the worker b.", "root@b: host check volume-port: works without")
+	s.Must("b", "/opt/bin/ctl info && ! ls /opt/lib/skep-incoming", "Swarm: active")
+	s.long("a", "ctl machine rm --purge b", 0)
+	s.Must("b", `test -z "$(find /opt ! -type d)"`)
+	s.wantNothingLeft()
+}
+
 func TestAnAddThatFailsOrIsInterruptedLeavesNothing(t *testing.T) {
 	testenv.Long(t)
 	s := newStage(t, "b", "a", "b", "c")

@@ -1,0 +1,51 @@
+package router
+
+import (
+	"net"
+
+	"github.com/vishvananda/netlink"
+	"golang.zx2c4.com/wireguard/wgctrl"
+
+	"github.com/skep-project/skep/agent/network/overlay"
+)
+
+// SocketsAt returns the inodes of the sockets that listen on a port of this host, at any address. protocol is "tcp" or "udp".
+func SocketsAt(protocol string, port uint16) (inodes []string, err error) {
+	all, err := listSockets(protocol)
+	for _, s := range all {
+		if s.Number == port {
+			inodes = append(inodes, s.inode)
+		}
+	}
+	return inodes, err
+}
+
+// HasKernelPort reports whether the kernel has opened a UDP port of the host for a link of the router. No process owns such a
+// socket. HasKernelPort is safe for concurrent use, and does not need a running daemon.
+func (r *Router) HasKernelPort(port uint16) bool {
+	router, err := openKernel(r.Namespace())
+	if err != nil {
+		return false // the host has no router
+	}
+	defer router.close()
+	encrypting, _ := router.FindLink(overlay.WireGuardLink) // a link that cannot be read counts as absent
+	if encrypting == nil {
+		link, _ := router.FindLink(overlay.VXLANLink)
+		vxlan, isVXLAN := link.(*netlink.Vxlan)
+		return isVXLAN && vxlan.Flags&net.FlagUp != 0 && vxlan.Port == int(port)
+	}
+	var listens int
+	err = router.Do(func() error {
+		c, err := wgctrl.New()
+		if err != nil {
+			return err
+		}
+		defer func() { _ = c.Close() }() // it is only a socket
+		device, err := c.Device(overlay.WireGuardLink)
+		if err == nil {
+			listens = device.ListenPort
+		}
+		return err
+	})
+	return err == nil && encrypting.Attrs().Flags&net.FlagUp != 0 && listens == int(port)
+}
