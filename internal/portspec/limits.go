@@ -18,6 +18,10 @@ const (
 	// pair. It applies to services with more than FewPorts of them.
 	maxPortBackends = 24_000
 	FewPorts        = 200
+	// MaxPortClients limits the addresses and ranges in "from" of one port, and maxServiceClients those of all ports of a
+	// service. Each is an element in the rules of every node.
+	MaxPortClients    = 100
+	maxServiceClients = 2400
 )
 
 // ManyPortsHint is the way to use any number of ports.
@@ -31,6 +35,13 @@ func portCountFault(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) string
 		return fmt.Sprintf("%d published ports: at most %d; for more, %s", len(spec.GetPorts())+host, MaxServicePorts, ManyPortsHint)
 	case host > MaxHostPorts:
 		return fmt.Sprintf("%d published ports in mode host: at most %d; for more, %s", host, MaxHostPorts, ManyPortsHint)
+	}
+	clients := 0
+	for _, p := range All(spec, tpl) {
+		clients += len(p.GetFrom())
+	}
+	if clients > maxServiceClients {
+		return fmt.Sprintf("its ports have %d addresses and ranges in from together: at most %d; use larger ranges or fewer ports", clients, maxServiceClients)
 	}
 	return ""
 }

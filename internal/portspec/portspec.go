@@ -1,5 +1,5 @@
 // Package portspec has the rules for published ports that need no state: their limits, the ports that the swarm itself uses,
-// and the combinations that cannot work.
+// the combinations that cannot work, and which clients may connect to a port after a change.
 //
 // Package manager/control chooses and claims ports.
 package portspec
@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
@@ -69,18 +67,19 @@ func KeepChosen(old, ports []*modelv1.PublishedPort) {
 			chosen[o.GetTarget()] = append(chosen[o.GetTarget()], o)
 		}
 	}
-	for _, p := range ports {
-		if p.GetPublished() != 0 {
-			continue
-		}
-		for _, o := range chosen[p.GetTarget()] {
-			if taken[Of(o)] {
+	// Ports with the same clients come first, so that a limited port and an open one do not exchange their numbers.
+	for _, needsSameClients := range []bool{true, false} {
+		for _, p := range ports {
+			fits := func(o *modelv1.PublishedPort) bool {
+				sameClients := slices.Equal(o.GetFrom(), p.GetFrom())
+				return !taken[Of(o)] && o.GetProtocol() == p.GetProtocol() && (sameClients || !needsSameClients)
+			}
+			if p.GetPublished() != 0 {
 				continue
 			}
-			kept := proto.CloneOf(p)
-			if kept.Published = o.GetPublished(); proto.Equal(kept, o) {
-				p.Published, taken[Of(o)] = o.GetPublished(), true
-				break
+			if i := slices.IndexFunc(chosen[p.GetTarget()], fits); i >= 0 {
+				p.Published = chosen[p.GetTarget()][i].GetPublished()
+				taken[Of(p)] = true
 			}
 		}
 	}
@@ -92,7 +91,7 @@ func Validate(f *faults.List, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTempla
 		f.Check(false, "%s", fault)
 		return
 	}
-	all := slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
+	all := All(spec, tpl)
 	seen := make(map[Port]bool)
 	for i, p := range all {
 		port := Of(p)
@@ -126,6 +125,9 @@ func HostNetworkFault(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) stri
 	for _, p := range tpl.GetHostPorts() {
 		if p.GetPublished() != p.GetTarget() {
 			return fmt.Sprintf("port %s cannot lead to port %d of the containers, because they share the network of their host", Of(p), p.GetTarget())
+		}
+		if IsLimited(p) {
+			return fmt.Sprintf("port %s cannot be limited with from, because the containers share the network of their host, where only the host's firewall applies", Of(p))
 		}
 	}
 	return ""

@@ -12,6 +12,7 @@
 package check
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -127,7 +128,7 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 		i.destination, i.reason = outsideDestination(i.state, a), ""
 	}
 	if i.reason == "" {
-		i.reason = unreachable(i.state, i.task, attached, i.destination)
+		i.reason = cmp.Or(limitRefusal(i.state, to), unreachable(i.state, i.task, attached, i.destination))
 	}
 	return nil
 }

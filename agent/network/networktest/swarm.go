@@ -84,7 +84,7 @@ func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 			out.Tasks = append(out.Tasks, t)
 		}
 		for _, svc := range s.Services {
-			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetName(), Ports: svc.GetPorts(), Team: svc.GetTeam()})
+			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetName(), Ports: svc.GetPorts(), LimitedPorts: svc.GetLimitedPorts(), Team: svc.GetTeam()})
 		}
 	}
 	for n, address := range s.Hosts {

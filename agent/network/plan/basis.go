@@ -43,6 +43,8 @@ func (b *Basis) Plan() Plans {
 	b.addTeams(&p, s)
 	p.addHosts(s, b.Underlay)
 	p.addWayThroughHost(b.Underlay)
+	p.addLimits(s)
+	p.addLimitedNodes(s)
 	return p
 }
 
@@ -108,6 +110,8 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 	next.addTeams(&after, is)
 	before.addWayThroughHost(b.Underlay)
 	after.addWayThroughHost(next.Underlay)
+	before.addLimits(was)
+	after.addLimits(is)
 	return before, after, nil
 }
 

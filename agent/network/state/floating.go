@@ -94,7 +94,7 @@ func parseFloatingPorts(in []*dispatchv1.FloatingPorts) (map[netip.Addr][]Port, 
 		if out == nil {
 			out = map[netip.Addr][]Port{}
 		}
-		if out[address.Unmap()], err = parsePorts(m.GetPorts()); err != nil {
+		if out[address.Unmap()], err = parseAllPorts(m.GetPorts(), m.GetLimitedPorts()); err != nil {
 			return nil, err
 		}
 	}

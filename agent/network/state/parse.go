@@ -37,6 +37,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	if !needsRouter(in) {
 		return s, nil
 	}
+	s.HadLimits = earlier != nil && earlier.HadLimits || hasLimitedPorts(in.GetServices(), in.GetTasks(), in.GetHosts())
 	if err := overlay.CheckNumber(path.GetNumber()); err != nil {
 		return nil, fmt.Errorf("network state: this node: %w", err)
 	}
@@ -64,7 +65,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	for _, a := range path.GetFloatingAddresses() {
 		errs = append(errs, wrap("floating address", a.GetAddress(), s.addFloating(a)))
 	}
-	errs = append(errs, s.addTeams(in), s.addObjects(in, earlier))
+	errs = append(errs, s.addTeams(in), s.addHosts(in), s.addObjects(in, earlier))
 	err := errors.Join(errs...)
 	if err == nil && len(s.Tasks) == len(in.GetTasks()) && len(s.Services) == len(in.GetServices()) {
 		s.source = in
@@ -75,7 +76,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 // needsRouter reports whether a node needs a router for a state.
 func needsRouter(in *dispatchv1.NetworkState) bool {
 	return len(in.GetNetworks())+len(in.GetDataPath().GetFloatingAddresses())+len(in.GetDataPath().GetNeighbors()) > 0 ||
-		slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts()) > 0 })
+		slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts())+len(svc.GetLimitedPorts()) > 0 })
 }
 
 // addObjects adds the tasks and services. It copies those of the earlier state that were made from the same message.
@@ -128,6 +129,7 @@ func (s *State) parseChanges(in *dispatchv1.NetworkState) *State {
 	}
 	next := *s.WithTasks(tasks)
 	next.Services, next.source = s.Services.with(services), in
+	next.HadLimits = s.HadLimits || hasLimitedPorts(addedServices, addedTasks, nil)
 	if len(next.Tasks) != len(in.GetTasks()) || len(next.Services) != len(in.GetServices()) { // an id occurs twice
 		return nil
 	}
@@ -284,7 +286,8 @@ func (s *State) parseTask(in *dispatchv1.NetworkTask, tasks map[id.ID]*Task) err
 			return fmt.Errorf("published address %s: want the IPv4 address of a container", t.Published)
 		}
 	}
-	if t.HostPorts, err = parsePorts(in.GetHostPorts()); err != nil {
+	t.OnOlderNode = in.GetOnOlderNode()
+	if t.HostPorts, err = parseAllPorts(in.GetHostPorts(), in.GetLimitedHostPorts()); err != nil {
 		return err
 	}
 	if t.FloatingPorts, err = parseFloatingPorts(in.GetFloatingPorts()); err != nil {
@@ -332,7 +335,7 @@ func (s *State) parseService(in *dispatchv1.NetworkService, services map[id.ID]*
 		}
 		svc.Aliases[n] = slices.Clone(m.GetAliases())
 	}
-	if svc.Ports, err = parsePorts(in.GetPorts()); err != nil {
+	if svc.Ports, err = parseAllPorts(in.GetPorts(), in.GetLimitedPorts()); err != nil {
 		return err
 	}
 	services[x] = &svc
@@ -382,7 +385,7 @@ func parsePorts(in []*modelv1.PublishedPort) (out []Port, err error) {
 				return nil, fmt.Errorf("port %d: want 1 to %d", n, math.MaxUint16)
 			}
 		}
-		out = append(out, Port{NodePort{protocol, uint16(p.GetPublished())}, uint16(p.GetTarget())})
+		out = append(out, Port{NodePort: NodePort{protocol, uint16(p.GetPublished())}, Target: uint16(p.GetTarget())})
 	}
 	return out, nil
 }

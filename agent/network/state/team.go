@@ -27,7 +27,11 @@ type PortRange struct{ First, Last uint32 }
 // A Host is the host of any node of the swarm.
 type Host struct {
 	Addresses []netip.Addr
-	Ports     []Port // that tasks publish only there
+	Ports     []Port // that tasks publish only there, for all clients
+	// LimitedPorts contains those for some clients only. They lack their Limit.
+	LimitedPorts []Port
+	// Older is true if its agent lets containers reach limited ports from the addresses of the host.
+	Older bool
 }
 
 // SeparatesTeams reports whether the network can have containers of several teams that reach others, but not each other.
@@ -38,7 +42,7 @@ func (s *State) IsHost(a netip.Addr) bool {
 	return slices.ContainsFunc(s.Hosts, func(h Host) bool { return slices.Contains(h.Addresses, a) })
 }
 
-// addTeams adds the teams and the hosts. It keeps the valid parts of an invalid one, because containers reach more without it.
+// addTeams adds the teams. It keeps the valid parts of an invalid one, because containers reach more without it.
 func (s *State) addTeams(in *dispatchv1.NetworkState) error {
 	if len(in.GetTeams()) == 0 {
 		return nil
@@ -56,6 +60,12 @@ func (s *State) addTeams(in *dispatchv1.NetworkState) error {
 		}
 		s.Teams[x], taken[number] = Team{number, ports}, true
 	}
+	return errors.Join(errs...)
+}
+
+// addHosts adds the hosts. It keeps the valid parts of an invalid one, too.
+func (s *State) addHosts(in *dispatchv1.NetworkState) error {
+	var errs []error
 	for _, m := range in.GetHosts() {
 		h, err := parseHost(m)
 		s.Hosts, errs = append(s.Hosts, h), append(errs, wrap("host", fmt.Sprintf("%x", m.GetNode()), err))
@@ -64,7 +74,9 @@ func (s *State) addTeams(in *dispatchv1.NetworkState) error {
 }
 
 func parseHost(in *dispatchv1.NetworkHost) (h Host, err error) {
-	h.Ports, err = parsePorts(in.GetPorts())
+	open, badOpen := parsePorts(in.GetPorts())
+	limited, badLimited := parsePorts(in.GetLimitedPorts())
+	h, err = Host{Ports: open, LimitedPorts: limited, Older: in.GetOlder()}, errors.Join(badOpen, badLimited)
 	for _, text := range in.GetAddresses() {
 		a, invalid := netip.ParseAddr(text)
 		if err = errors.Join(err, invalid); invalid == nil {

@@ -1606,7 +1606,8 @@ type NetworkState struct {
 	// Log time of the oldest change in the message, in Unix nanoseconds. 0 in a complete set, and if objects are
 	// only dropped.
 	ChangedAt int64 `protobuf:"varint,6,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
-	// Only a node with a task of a team receives these two, and only with feature level 4 or higher.
+	// Only a node with a task of a team receives these two, and only with feature level 4 or higher. While the swarm has a limited
+	// port, every node with feature level 6 receives the hosts.
 	Teams         []*NetworkTeam `protobuf:"bytes,7,rep,name=teams,proto3" json:"teams,omitempty"`
 	Hosts         []*NetworkHost `protobuf:"bytes,8,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2054,8 +2055,10 @@ type NetworkTask struct {
 	FloatingPorts []*FloatingPorts `protobuf:"bytes,15,rep,name=floating_ports,json=floatingPorts,proto3" json:"floating_ports,omitempty"`
 	// Its host ports for some clients only, see NetworkService.limited_ports.
 	LimitedHostPorts []*v1.PublishedPort `protobuf:"bytes,16,rep,name=limited_host_ports,json=limitedHostPorts,proto3" json:"limited_host_ports,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Its service has limited ports, and its node has an older agent, which refuses their connections. From feature level 6.
+	OnOlderNode   bool `protobuf:"varint,17,opt,name=on_older_node,json=onOlderNode,proto3" json:"on_older_node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NetworkTask) Reset() {
@@ -2198,6 +2201,13 @@ func (x *NetworkTask) GetLimitedHostPorts() []*v1.PublishedPort {
 		return x.LimitedHostPorts
 	}
 	return nil
+}
+
+func (x *NetworkTask) GetOnOlderNode() bool {
+	if x != nil {
+		return x.OnOlderNode
+	}
+	return false
 }
 
 // NetworkService is a service that is connected to the networks or publishes ports. It can
@@ -3232,7 +3242,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
 	"\x04ipv6\x18\a \x01(\bR\x04ipv6\x12\x17\n" +
 	"\aof_team\x18\b \x01(\bR\x06ofTeam\x12%\n" +
-	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xec\x04\n" +
+	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\x90\x05\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -3251,7 +3261,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x04team\x18\r \x01(\fR\x04team\x12#\n" +
 	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\x12F\n" +
 	"\x0efloating_ports\x18\x0f \x03(\v2\x1f.skep.dispatch.v1.FloatingPortsR\rfloatingPorts\x12J\n" +
-	"\x12limited_host_ports\x18\x10 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x10limitedHostPorts\"\xcb\x02\n" +
+	"\x12limited_host_ports\x18\x10 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x10limitedHostPorts\x12\"\n" +
+	"\ron_older_node\x18\x11 \x01(\bR\vonOlderNode\"\xcb\x02\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +

@@ -136,7 +136,11 @@ type NetworkHost struct {
 	// All IP addresses of the host that the managers know.
 	Addresses []string `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Ports that running tasks publish on this node only.
-	Ports         []*v1.PublishedPort `protobuf:"bytes,3,rep,name=ports,proto3" json:"ports,omitempty"`
+	Ports []*v1.PublishedPort `protobuf:"bytes,3,rep,name=ports,proto3" json:"ports,omitempty"`
+	// Such ports for some clients only, without these clients. Containers must not reach them. From feature level 6.
+	LimitedPorts []*v1.PublishedPort `protobuf:"bytes,4,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
+	// Its agent does not keep containers from limited ports. Set only while the swarm has such a port.
+	Older         bool `protobuf:"varint,5,opt,name=older,proto3" json:"older,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -192,6 +196,20 @@ func (x *NetworkHost) GetPorts() []*v1.PublishedPort {
 	return nil
 }
 
+func (x *NetworkHost) GetLimitedPorts() []*v1.PublishedPort {
+	if x != nil {
+		return x.LimitedPorts
+	}
+	return nil
+}
+
+func (x *NetworkHost) GetOlder() bool {
+	if x != nil {
+		return x.Older
+	}
+	return false
+}
+
 var File_skep_dispatch_v1_team_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_team_proto_rawDesc = "" +
@@ -203,11 +221,13 @@ const file_skep_dispatch_v1_team_proto_rawDesc = "" +
 	"node_ports\x18\x02 \x03(\v2\x1b.skep.dispatch.v1.PortRangeR\tnodePorts\"5\n" +
 	"\tPortRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\rR\x04last\"s\n" +
+	"\x04last\x18\x02 \x01(\rR\x04last\"\xcc\x01\n" +
 	"\vNetworkHost\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x122\n" +
-	"\x05ports\x18\x03 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05portsB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
+	"\x05ports\x18\x03 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x12A\n" +
+	"\rlimited_ports\x18\x04 \x03(\v2\x1c.skep.model.v1.PublishedPortR\flimitedPorts\x12\x14\n" +
+	"\x05older\x18\x05 \x01(\bR\x05olderB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 
 var (
 	file_skep_dispatch_v1_team_proto_rawDescOnce sync.Once
@@ -231,11 +251,12 @@ var file_skep_dispatch_v1_team_proto_goTypes = []any{
 var file_skep_dispatch_v1_team_proto_depIdxs = []int32{
 	1, // 0: skep.dispatch.v1.NetworkTeam.node_ports:type_name -> skep.dispatch.v1.PortRange
 	3, // 1: skep.dispatch.v1.NetworkHost.ports:type_name -> skep.model.v1.PublishedPort
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 2: skep.dispatch.v1.NetworkHost.limited_ports:type_name -> skep.model.v1.PublishedPort
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_team_proto_init() }
