@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -164,7 +165,7 @@ func (f *findings) exclusive(s *modelv1.ServiceSpec) {
 // maxPort is the highest port of TCP and UDP.
 const maxPort = 65535
 
-// ports validates published ports and fills in the protocol. Managers choose a published port that is 0.
+// ports validates published ports, fills in the protocol and normalizes the clients. Managers choose a published port that is 0.
 func (f *findings) ports(all []*modelv1.PublishedPort) {
 	for _, p := range all {
 		p.Protocol = cmp.Or(p.GetProtocol(), modelv1.PortProtocol_PORT_PROTOCOL_TCP)
@@ -172,5 +173,8 @@ func (f *findings) ports(all []*modelv1.PublishedPort) {
 		f.Check(known, "port %d: want the protocol tcp or udp", p.GetPublished())
 		f.Check(p.GetPublished() <= maxPort, "port %d: want 1 to %d", p.GetPublished(), maxPort)
 		f.Check(p.GetTarget() > 0 && p.GetTarget() <= maxPort, "target port %d: want 1 to %d", p.GetTarget(), maxPort)
+		from, err := portspec.NormalizeFrom(p.GetFrom())
+		f.Check(err == nil, "port %d: %v", p.GetPublished(), err)
+		p.From = from
 	}
 }

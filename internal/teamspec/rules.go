@@ -56,7 +56,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"UpdateConfig":  {free: "parallelism delay failure_action monitor max_failure_ratio order wait no_prepare"},
 	"RestartPolicy": {free: "condition max_attempts window max_delay", checked: "delay", check: with((*Check).restart)},
 	"Schedule":      {free: "cron timezone overlap deadline", checked: "keep", check: with((*Check).schedule)},
-	"PublishedPort": {free: "target protocol", checked: "published", check: with((*Check).port)},
+	"PublishedPort": {free: "target protocol from", checked: "published", check: with((*Check).port)},
 	"TaskTemplate": {
 		free:    "container reservations placement force host_ports log_driver identity",
 		checked: "limits defaults networks secrets configs", check: with((*Check).template),

@@ -92,6 +92,7 @@ var admissionSteps = []struct {
 	{(*admission).inherit, newSettings},
 	{(*admission).chooseUserns, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
+	{(*admission).keepPortLimits, newSettings},
 	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
 	{(*admission).revise, anyRevision | promotion},
@@ -110,6 +111,7 @@ var admissionSteps = []struct {
 	{(*admission).store, anyRevision | imageCheck | teamRelease | promotion},
 	{(*admission).checkTeamLimits, anyRequest},
 	{(*admission).warnOfOlderData, rollback},
+	{(*admission).warnOfLimits, anyRequest},
 	{(*admission).warn, anyRequest},
 }
 

@@ -1,9 +1,13 @@
 package control
 
 import (
+	"cmp"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -35,8 +39,15 @@ func (a *admission) applySettings() error {
 
 // addRevision stores the next revision, and makes it the target.
 func (a *admission) addRevision(template *modelv1.TaskTemplate) error {
+	fallback, hasOwnFallback, err := a.limitFallback(template) // first, because a rollback leads to a lower number
+	if err != nil {
+		return err
+	}
 	number, err := a.putRevision(&modelv1.Revision{Template: template, PortWasReachable: a.tx.PortIsReachable(a.svc, template)})
 	orchestrate.Revise(a.svc, number, now(a.tx.Snapshot))
+	if hasOwnFallback {
+		a.svc.Current, a.svc.Previous = cmp.Or(fallback, a.svc.GetCurrent()), fallback
+	}
 	return err
 }
 
@@ -46,6 +57,9 @@ func (a *admission) putRevision(r *modelv1.Revision) (number uint64, err error) 
 	r.Service, r.Number = a.svc.GetId(), a.svc.GetLastRevision()
 	if level := featurelevel.OfTemplate(r.GetTemplate()); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
 		r.FeatureLevel = level
+	}
+	if slices.ContainsFunc(a.svc.GetSpec().GetPorts(), portspec.IsLimited) { // a task on an older node would not get the connections
+		r.FeatureLevel = max(r.GetFeatureLevel(), featurelevel.Sixth)
 	}
 	return r.GetNumber(), a.tx.PutRevision(r)
 }

@@ -23,12 +23,18 @@ func Revise(s *modelv1.Service, revision uint64, now int64) {
 	if s.GetTarget() == s.GetCurrent() {
 		s.Canaries = 0
 	}
-	if s.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED && (s.GetTarget() < s.GetCurrent() || TargetsPreviousRelease(s)) {
-		s.Current = s.GetTarget() // the operator has left the newer one, so a failed update must not return to it
-	}
+	s.Current = Baseline(s)
 	s.Previous, s.Target, s.Moves = s.GetCurrent(), revision, nil
 	s.Update = &modelv1.UpdateStatus{
 		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: "update in progress"}
+}
+
+// Baseline returns the revision to which the next update of s returns if it fails.
+func Baseline(s *modelv1.Service) uint64 {
+	if s.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED && (s.GetTarget() < s.GetCurrent() || TargetsPreviousRelease(s)) {
+		return s.GetTarget() // the operator has left the newer one, so a failed update must not return to it
+	}
+	return s.GetCurrent()
 }
 
 // TargetsPreviousRelease reports whether a rollback to the previous release has chosen the target of s. That target is usually a

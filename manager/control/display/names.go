@@ -46,6 +46,14 @@ func NodeNames(nodes []*modelv1.Node) string {
 	return strings.Join(names, ", ")
 }
 
+// SomeNodeNames is like NodeNames, but names only the first nodes, and counts the others.
+func SomeNodeNames(nodes []*modelv1.Node) string {
+	if more := len(nodes) - MaxNames; more > 0 {
+		return fmt.Sprintf("%s and %d more", NodeNames(nodes[:MaxNames]), more)
+	}
+	return NodeNames(nodes)
+}
+
 // NodeRef returns what names a node in a command to copy.
 func NodeRef(n *modelv1.Node) string { return shell.NodeRef(NodeName(n), idOf(n.GetId()).String()) }
 

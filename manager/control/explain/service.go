@@ -64,6 +64,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.outdatedFiles(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
+	e.limitedPorts(svc, tasks)
 	e.unheldAddresses(svc)
 	e.unforwardedPorts(svc)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -40,11 +41,13 @@ func floatingPortsOf(snap *store.Snapshot) map[id.ID]floatingPorts {
 				continue
 			}
 			service, _ := id.FromBytes(r.GetService()) // the store has checked it
-			ports := decision.Forwarded(service, r)
+			ports, _ := portspec.WithLimitsOf(hostPortsOf(snap, service, r.GetNumber()), decision.Forwarded(service, r))
+			m := &dispatchv1.FloatingPorts{Address: a.GetAddress()}
+			m.Ports, m.LimitedPorts = portspec.SplitLimited(ports)
 			if all[service] == nil {
 				all[service] = floatingPorts{}
 			}
-			all[service][r.GetNumber()] = append(all[service][r.GetNumber()], &dispatchv1.FloatingPorts{Address: a.GetAddress(), Ports: ports})
+			all[service][r.GetNumber()] = append(all[service][r.GetNumber()], m)
 		}
 	}
 	return all
@@ -70,7 +73,7 @@ func (n *Networks) updateFloatingPorts(snap *store.Snapshot) {
 // addFloatingPorts completes the content of an object, if that is a task with host ports.
 func (n *Networks) addFloatingPorts(snap *store.Snapshot, k objectKey, content proto.Message) {
 	m, _ := content.(*dispatchv1.NetworkTask)
-	if len(m.GetHostPorts()) == 0 {
+	if !hasHostPorts(m) {
 		return
 	}
 	t := snap.Task(k.id)
@@ -78,7 +81,7 @@ func (n *Networks) addFloatingPorts(snap *store.Snapshot, k objectKey, content p
 		return
 	}
 	m.FloatingPorts = n.floatingPorts[t.Service][t.Revision]
-	if slices.ContainsFunc(m.GetFloatingPorts(), func(p *dispatchv1.FloatingPorts) bool { return len(p.GetPorts()) > 0 }) {
+	if slices.ContainsFunc(m.GetFloatingPorts(), func(p *dispatchv1.FloatingPorts) bool { return len(p.GetPorts())+len(p.GetLimitedPorts()) > 0 }) {
 		m.PublishedAddress = publishedAddress(snap, t.Attachments)
 	}
 }

@@ -54,7 +54,7 @@ type Networks struct {
 	objects  map[objectKey]*usedObject
 	nodes    map[id.ID]networkNode // with a number
 	sessions map[*Session]struct{}
-	hasHosts bool // objects has the hosts, from the first task of a team on
+	hasHosts bool // objects has the hosts, from the first task of a team or the first limited port on
 	changed  bool // a set has changed since the sessions were woken
 	// changedAt is the time of the newest change in Unix nanoseconds: the log time of the snapshot, or when a node
 	// was removed after its stay.
@@ -65,6 +65,8 @@ type Networks struct {
 	crossingUses int
 	// floatingPorts has the host ports at the floating addresses, by service.
 	floatingPorts map[id.ID]floatingPorts
+	// limited has the services with a limited port in their spec or in a revision.
+	limited map[id.ID]bool
 }
 
 // New returns the networks of the state in s.
@@ -147,6 +149,7 @@ func (n *Networks) update() *store.Snapshot {
 		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster},
 			store.Key{Kind: store.KindService}, store.Key{Kind: store.KindRevision}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindTeam})
 		n.sets, n.objects, n.nodes = make(map[networkScope]*networkSet), make(map[objectKey]*usedObject), make(map[id.ID]networkNode)
+		n.limited = make(map[id.ID]bool)
 	}
 	changes, reset := n.watch.Take()
 	snap := n.store.Snapshot()
@@ -184,7 +187,8 @@ func (n *Networks) readChanged(snap *store.Snapshot, c store.Change) {
 		k := serviceKey(c.ID())
 		had := n.objects[k].publishes()
 		n.read(snap, k)
-		if n.objects[k].publishes() != had || seen || hasHostnamePlaceholders(snap, c.ID()) {
+		changesPorts := n.readLimits(snap, c.ID()) || n.objects[k].publishes() != had
+		if changesPorts || seen || hasHostnamePlaceholders(snap, c.ID()) {
 			n.readTasks(snap, snap.TasksByService(c.ID()))
 		}
 	}
@@ -192,6 +196,9 @@ func (n *Networks) readChanged(snap *store.Snapshot, c store.Change) {
 
 // readAll reads everything again, because changes were lost or objects can have another team.
 func (n *Networks) readAll(snap *store.Snapshot) {
+	for x := range n.limited { // it can be gone
+		n.readLimits(snap, x)
+	}
 	for k := range n.objects {
 		n.read(snap, k)
 	}
@@ -207,6 +214,7 @@ func (n *Networks) readAll(snap *store.Snapshot) {
 	for svc := range snap.Services() {
 		x, _ := id.FromBytes(svc.GetId())
 		n.read(snap, serviceKey(x))
+		n.readLimits(snap, x)
 	}
 }
 
@@ -250,6 +258,7 @@ func (n *Networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) 
 func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	u, content := n.objects[k], contentOf(snap, k)
 	n.addFloatingPorts(snap, k, content)
+	n.addLimitsOfHost(snap, k, content)
 	if proto.Equal(content, u.content()) {
 		return
 	}

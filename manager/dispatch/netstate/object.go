@@ -8,7 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/dispatch/datapath"
@@ -33,7 +35,7 @@ type networkObject struct {
 // publishes reports whether the object is a service that publishes ports.
 func (u *usedObject) publishes() bool {
 	svc, _ := u.content().(*dispatchv1.NetworkService)
-	return len(svc.GetPorts()) > 0
+	return hasPorts(svc)
 }
 
 // content returns the content of the current object, or nil.
@@ -152,8 +154,9 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 			target := snap.Revision(k.id, cmp.Or(svc.GetTarget(), svc.GetCurrent()))
 			m := &dispatchv1.NetworkService{
 				Id: svc.GetId(), Name: svc.GetSpec().GetName(), VirtualAddresses: svc.GetVirtualAddresses(),
-				Memberships: memberships(target.GetTemplate(), snap.WithheldNames(k.id)), Ports: svc.GetSpec().GetPorts(),
+				Memberships: memberships(target.GetTemplate(), snap.WithheldNames(k.id)),
 			}
+			m.Ports, m.LimitedPorts = portspec.SplitLimited(svc.GetSpec().GetPorts())
 			setServiceTeam(snap, m)
 			// Another service can have the name and the aliases by now. Without a name, agents do not resolve the aliases
 			// either. The virtual addresses stay for open connections.
@@ -181,13 +184,15 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	template := snap.Revision(t.Service, t.Revision).GetTemplate()
 	m := &dispatchv1.NetworkTask{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Slot: t.Slot, Node: node.number, CreatedIndex: t.CreatedIndex,
-		Ready:     t.Desired == taskstate.Running && t.Observed == taskstate.Running,
-		Stopping:  t.Desired > taskstate.Running || node.stopping,
-		HostPorts: template.GetHostPorts(), Nameservers: template.GetContainer().GetDns().GetNameservers(),
-		Hostname: hostnameOf(snap, t, template, node),
+		Ready:       t.Desired == taskstate.Running && t.Observed == taskstate.Running,
+		Stopping:    t.Desired > taskstate.Running || node.stopping,
+		Nameservers: template.GetContainer().GetDns().GetNameservers(),
+		Hostname:    hostnameOf(snap, t, template, node),
 	}
 	if t.Held() { // agents of all versions leave a stopping task out of their names, unlike a starting one
-		m.Stopping, m.HostPorts, m.Hostname = true, nil, ""
+		m.Stopping, m.Hostname = true, ""
+	} else {
+		m.HostPorts, m.LimitedHostPorts = portspec.SplitLimited(hostPortsOf(snap, t.Service, t.Revision))
 	}
 	if sickness.OfTask(node.sick, t.ID).GetProgramEnded() {
 		m.Ready, m.Stopping = false, true
@@ -196,8 +201,9 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	for _, a := range t.Attachments {
 		m.Attachments = append(m.Attachments, a.Proto())
 	}
-	if len(snap.Service(t.Service).GetSpec().GetPorts()) > 0 {
+	if ports := snap.Service(t.Service).GetSpec().GetPorts(); len(ports) > 0 {
 		m.PublishedAddress = publishedAddress(snap, t.Attachments)
+		m.OnOlderNode = node.level < featurelevel.Sixth && slices.ContainsFunc(ports, portspec.IsLimited)
 	}
 	return m
 }

@@ -32,7 +32,8 @@ const (
 	publishing
 	// teamsOfNode selects one node. It needs the teams of its tasks.
 	teamsOfNode
-	// withTeams selects the nodes that run a task of a team. They need the hosts of all nodes.
+	// withTeams selects the nodes that run a task of a team, and all nodes while the swarm has a limited port. They need the
+	// hosts of all nodes.
 	withTeams
 	// neighborsOfNode selects one node. It needs the peers that it probes without tasks.
 	neighborsOfNode
@@ -64,7 +65,7 @@ func scopesOf(snap *store.Snapshot, m proto.Message) (scopes []networkScope) {
 		for _, n := range m.GetMemberships() {
 			add(n.GetNetwork())
 		}
-		if len(m.GetPorts()) > 0 {
+		if hasPorts(m) {
 			scopes = append(scopes, networkScope{kind: published})
 		}
 	}

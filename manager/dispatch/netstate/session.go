@@ -69,6 +69,7 @@ type Session struct {
 	accepted        bool // by the agent
 	acceptsTeams    bool
 	acceptsFloating bool
+	acceptsLimits   bool
 	probesNeighbors bool
 	wake            chan<- struct{} // of the session
 
@@ -92,7 +93,7 @@ func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Se
 	s := &Session{
 		networks: n, node: node, wake: wake, accepted: agentLevel >= featurelevel.Second,
 		acceptsTeams: agentLevel >= featurelevel.Fourth, acceptsFloating: agentLevel >= featurelevel.Fifth,
-		probesNeighbors: agentLevel >= featurelevel.Sixth,
+		acceptsLimits: agentLevel >= featurelevel.Sixth, probesNeighbors: agentLevel >= featurelevel.Sixth,
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,6 +137,9 @@ func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
 	current := n.ofNode(number)
 	if s.acceptsTeams {
 		current = append(current, n.forTeams(number)...)
+	}
+	if s.acceptsLimits {
+		current = append(current, n.forLimits(current)...)
 	}
 	if s.probesNeighbors {
 		scope := networkScope{kind: neighborsOfNode, node: number}

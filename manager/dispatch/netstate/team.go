@@ -82,7 +82,8 @@ func networkHost(snap *store.Snapshot, node id.ID) proto.Message {
 	}
 	for t := range snap.TasksByNode(node) {
 		if t.Observed == taskstate.Running && len(t.Attachments) > 0 { // until then, the port can lead to a process of the host
-			m.Ports = append(m.Ports, snap.Revision(t.Service, t.Revision).GetTemplate().GetHostPorts()...)
+			open, _ := portspec.SplitLimited(hostPortsOf(snap, t.Service, t.Revision))
+			m.Ports = append(m.Ports, open...)
 		}
 	}
 	m.Ports = slices.DeleteFunc(m.Ports, func(p *modelv1.PublishedPort) bool {
@@ -136,7 +137,7 @@ func (n *Networks) readHost(snap *store.Snapshot, node []byte) {
 // readHostPorts reads the host of a changed object, if a version of it is a task with ports of its node.
 func (n *Networks) readHostPorts(snap *store.Snapshot, versions ...proto.Message) {
 	for _, content := range versions {
-		if t, _ := content.(*dispatchv1.NetworkTask); len(t.GetHostPorts()) > 0 {
+		if t, _ := content.(*dispatchv1.NetworkTask); hasHostPorts(t) {
 			n.readHost(snap, snap.NodeByNumber(t.GetNode()).GetId())
 		}
 	}
