@@ -32,7 +32,7 @@ func AdmitRouterCommand(ipv6 bool) string {
 
 // ProbeHost adds the faults that the host's routes and the rules of other programs cause. host and router are the paths of these
 // network namespaces. It does nothing if the kernel lacks objects of the plan, because those are the first cause.
-func (i *Inspection) ProbeHost(host, router string) {
+func (i *Inspection) ProbeHost(ctx context.Context, host, router string) {
 	if !i.hostIsComplete {
 		return
 	}
@@ -46,9 +46,9 @@ func (i *Inspection) ProbeHost(host, router string) {
 	if i.have.Address.IsValid() && hasAddress(host, i.have.Address) {
 		addresses = append(addresses, i.have.Address)
 	}
-	i.probePorts(host, router, addresses...)
+	i.probePorts(ctx, host, router, addresses...)
 	if i.servesIPv6() && hasAddress(host, netip.IPv6Loopback()) {
-		i.probePorts(host, router, netip.IPv6Loopback())
+		i.probePorts(ctx, host, router, netip.IPv6Loopback())
 	}
 }
 
@@ -71,12 +71,12 @@ func hasAddress(host string, a netip.Addr) bool {
 
 // probePorts connects from the host to its router as a client of a published port does, see [plan.ProbedPort]. It reports the
 // first address at which that fails. All addresses have the same family.
-func (i *Inspection) probePorts(host, router string, addresses ...netip.Addr) {
+func (i *Inspection) probePorts(ctx context.Context, host, router string, addresses ...netip.Addr) {
 	ipv6, target := addresses[0].Is6(), plan.RouterAddress.Addr()
 	if ipv6 {
 		target = containerip.ToIPv6(target)
 	}
-	listener, err := listen(router, netip.AddrPortFrom(target, plan.ProbeTarget))
+	listener, err := listen(ctx, router, netip.AddrPortFrom(target, plan.ProbeTarget))
 	if err != nil {
 		i.uncheckedRoutes = append(i.uncheckedRoutes, "whether processes of this host reach its published ports: "+err.Error())
 		return
@@ -105,13 +105,13 @@ func (i *Inspection) aPortAnswers(host string, a netip.Addr) bool {
 
 // listen opens a TCP port in a namespace. The kernel completes connections, so nothing needs to accept them. Several checks can
 // have the port at the same time.
-func listen(namespace string, at netip.AddrPort) (l net.Listener, err error) {
+func listen(ctx context.Context, namespace string, at netip.AddrPort) (l net.Listener, err error) {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
 		return errors.Join(failed, err)
 	}}
 	err = netns.Do(namespace, func() (err error) {
-		l, err = config.Listen(context.Background(), "tcp", at.String())
+		l, err = config.Listen(ctx, "tcp", at.String())
 		return err
 	})
 	return l, err
