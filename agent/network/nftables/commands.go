@@ -98,7 +98,12 @@ func isUnplanned(r plan.Ruleset, chain string) bool {
 	if _, isBalancer := r.Balancers[chain]; isBalancer || r.Rules == "" {
 		return false
 	}
-	return chain != versionChain(r) && !strings.Contains(r.Rules, "chain "+chain+" {")
+	for line := range strings.Lines(r.Rules) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "chain" && f[1] == chain {
+			return false
+		}
+	}
+	return chain != versionChain(r)
 }
 
 func deleteChain(family, name string) string {
