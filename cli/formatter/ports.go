@@ -36,6 +36,9 @@ func (r PortRange) precedes(p *modelv1.PublishedPort) bool {
 	if PortProtocol(p.GetProtocol()) != r.Protocol() || p.GetPublished() != r.last.GetPublished()+1 {
 		return false
 	}
+	if !slices.Equal(p.GetFrom(), r.last.GetFrom()) {
+		return false
+	}
 	if r.first != r.last && r.first.GetTarget() == r.last.GetTarget() {
 		return p.GetTarget() == r.last.GetTarget()
 	}
@@ -51,6 +54,17 @@ func (r PortRange) Target() string { return span(r.first.GetTarget(), r.last.Get
 // Protocol returns tcp or udp.
 func (r PortRange) Protocol() string { return PortProtocol(r.first.GetProtocol()) }
 
+// From returns the clients that may connect, or nil if all may.
+func (r PortRange) From() []string { return r.first.GetFrom() }
+
+// fromSuffix formats the clients of a port. It has no commas, because they separate the ports.
+func fromSuffix(from []string) string {
+	if len(from) == 0 {
+		return ""
+	}
+	return " from " + strings.Join(from, " ")
+}
+
 func span(first, last uint32) string {
 	if first == last {
 		return fmt.Sprint(first)
@@ -64,11 +78,12 @@ func PortProtocol(p modelv1.PortProtocol) string {
 	return strings.ToLower(strings.TrimPrefix(p.String(), "PORT_PROTOCOL_"))
 }
 
-// Ports formats the published ports of a service as Docker does: "*:8000-8010->80-90/tcp, *:53->53/udp".
+// Ports formats the published ports of a service as Docker does: "*:8000-8010->80-90/tcp, *:53->53/udp". The clients of a limited
+// port follow it: "*:5432->5432/tcp from 192.168.7.0/24".
 func Ports(ports []*modelv1.PublishedPort) string {
 	var out []string
 	for _, r := range PortRanges(ports) {
-		out = append(out, fmt.Sprintf("*:%s->%s/%s", r.Published(), r.Target(), r.Protocol()))
+		out = append(out, fmt.Sprintf("*:%s->%s/%s", r.Published(), r.Target(), r.Protocol())+fromSuffix(r.From()))
 	}
 	return strings.Join(out, ", ")
 }
@@ -102,7 +117,7 @@ func (h HostPorts) of(t *modelv1.Task) string {
 	}
 	var out []string
 	for _, p := range h[revision{string(t.GetService()), t.GetRevision()}] {
-		out = append(out, fmt.Sprintf("*:%d->%d/%s", p.GetPublished(), p.GetTarget(), PortProtocol(p.GetProtocol())))
+		out = append(out, fmt.Sprintf("*:%d->%d/%s", p.GetPublished(), p.GetTarget(), PortProtocol(p.GetProtocol()))+fromSuffix(p.GetFrom()))
 	}
 	return strings.Join(out, ",")
 }

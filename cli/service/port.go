@@ -1,6 +1,8 @@
 package service
 
 import (
+	"strings"
+
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/spec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -11,13 +13,14 @@ type portConfig struct {
 	TargetPort    uint32
 	PublishedPort uint32
 	PublishMode   string
+	From          []string `json:",omitempty"`
 }
 
 // newPorts returns the ports of all nodes and those of the tasks' own nodes.
 func newPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) (out []portConfig) {
 	for mode, ports := range spec.PortsByMode(s, t) {
 		for _, p := range ports {
-			out = append(out, portConfig{formatter.PortProtocol(p.GetProtocol()), p.GetTarget(), p.GetPublished(), mode})
+			out = append(out, portConfig{formatter.PortProtocol(p.GetProtocol()), p.GetTarget(), p.GetPublished(), mode, p.GetFrom()})
 		}
 	}
 	return out
@@ -30,6 +33,9 @@ func prettyPorts(d *formatter.Details, s *modelv1.ServiceSpec, t *modelv1.TaskTe
 			d.Field(" Protocol", r.Protocol())
 			d.Field(" TargetPort", r.Target())
 			d.Field(" PublishMode", mode)
+			if len(r.From()) > 0 {
+				d.Field(" From", strings.Join(r.From(), ", "))
+			}
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -28,6 +29,12 @@ type port struct {
 	mode              string
 }
 
+// A limitedPort is a port with the value of its field from.
+type limitedPort struct {
+	port
+	from []string
+}
+
 // A portRange is one port or several consecutive ones. The zero value is no port.
 type portRange struct{ first, last uint32 }
 
@@ -39,6 +46,7 @@ type portMapping struct {
 	published, target portRange
 	protocol          modelv1.PortProtocol
 	mode              string // "": not given
+	from              []string
 }
 
 // changePorts applies --publish-rm and then --publish-add.
@@ -47,9 +55,12 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 	if !p.any(add, rm) {
 		return
 	}
-	ports := portsOf(svc, tpl)
+	old, ports := portspec.All(svc, tpl), portsOf(svc, tpl)
 	for _, text := range p.f.StringSlice(rm) {
 		m, err := parsePorts(text)
+		if err == nil && len(m.from) > 0 {
+			err = errors.New("the flag removes whole ports; to change the clients of a port, give all that remain to --" + add)
+		}
 		if err != nil {
 			p.refuse(rm, text, err)
 			continue
@@ -60,42 +71,53 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 			p.host.Warn(fmt.Sprintf("--%s %s: the service publishes no such port%s", rm, text, m.suggestion(ports)))
 		}
 	}
-	p.setPorts(add, svc, tpl, append(ports, p.newPorts(add, ports)...))
+	added := p.newPorts(add, ports)
+	replaced := make(map[port]bool, len(added))
+	for _, one := range added {
+		replaced[one.port] = true
+	}
+	p.setPorts(add, svc, tpl, append(slices.DeleteFunc(ports, func(one limitedPort) bool { return replaced[one.port] }), added...))
+	if kept := portspec.KeepLimits(old, portspec.All(svc, tpl)); len(kept) > 0 && p.host.Warn != nil {
+		p.host.Warn("--" + add + ": " + portspec.KeptWarning(kept, "from=all"))
+	}
 }
 
-// newPorts returns the ports in the flag with the given name. It omits a port without a published
-// number if old contains one that the managers have chosen for the same target.
-func (p *parser) newPorts(name string, old []port) (out []port) {
+// newPorts returns the ports in the flag with the given name. A port without a published
+// number gets the one that the managers have chosen for the same target in old.
+func (p *parser) newPorts(name string, old []limitedPort) (out []limitedPort) {
 	for _, m := range parseEach(p, name, parsePorts) {
 		m.mode = cmp.Or(m.mode, ingressMode)
 		for _, one := range m.ports() {
-			if m.published != (portRange{}) || !slices.ContainsFunc(old, one.isChosenAs) {
-				out = append(out, one)
+			if m.published == (portRange{}) {
+				if i := slices.IndexFunc(old, one.isChosenAs); i >= 0 {
+					one = old[i].port
+				}
 			}
+			out = append(out, limitedPort{one, m.from})
 		}
 	}
 	return out
 }
 
 // isChosenAs reports whether the managers have chosen other for p, which has no published number.
-func (p port) isChosenAs(other port) bool {
+func (p port) isChosenAs(other limitedPort) bool {
 	p.published = other.published
-	return p == other && clusterspec.FirstChosenPort <= p.published && p.published <= clusterspec.LastChosenPort
+	return p == other.port && clusterspec.FirstChosenPort <= p.published && p.published <= clusterspec.LastChosenPort
 }
 
 // setPorts stores ports in a fixed order, so that the order of the flags replaces no tasks. name
 // is the flag to which a conflict is attributed.
-func (p *parser) setPorts(name string, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, ports []port) {
-	slices.SortFunc(ports, func(a, b port) int {
+func (p *parser) setPorts(name string, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, ports []limitedPort) {
+	slices.SortFunc(ports, func(a, b limitedPort) int {
 		return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.published, b.published), cmp.Compare(a.target, b.target), cmp.Compare(a.mode, b.mode))
 	})
-	ports = slices.Compact(ports)
+	ports = p.mergeRepeated(name, ports)
 	svc.Ports, tpl.HostPorts = nil, nil
 	for i, one := range ports {
 		if i > 0 && one.published != 0 && one.published == ports[i-1].published && one.protocol == ports[i-1].protocol {
 			p.check(false, fmt.Sprintf("--%s: %s in mode %s and %s in mode %s need the same port of a node", name, ports[i-1], ports[i-1].mode, one, one.mode))
 		}
-		stored := &modelv1.PublishedPort{Published: one.published, Target: one.target, Protocol: one.protocol}
+		stored := &modelv1.PublishedPort{Published: one.published, Target: one.target, Protocol: one.protocol, From: one.from}
 		if one.mode == hostMode {
 			tpl.HostPorts = append(tpl.HostPorts, stored)
 		} else {
@@ -104,12 +126,30 @@ func (p *parser) setPorts(name string, svc *modelv1.ServiceSpec, tpl *modelv1.Ta
 	}
 }
 
+// mergeRepeated joins the clients of a port that several flags name. ports must be sorted.
+func (p *parser) mergeRepeated(name string, ports []limitedPort) (out []limitedPort) {
+	for _, one := range ports {
+		if len(out) == 0 || out[len(out)-1].port != one.port {
+			out = append(out, one)
+			continue
+		}
+		first := &out[len(out)-1]
+		from, err := portspec.NormalizeFrom(slices.Concat(first.from, one.from))
+		if err == nil && (len(first.from) == 0) != (len(one.from) == 0) {
+			err = errors.New("it is given with from and without")
+		}
+		p.check(err == nil, fmt.Sprintf("--%s: %s: %v", name, one.port, err))
+		first.from = from
+	}
+	return out
+}
+
 // portsOf returns the ports that a service publishes.
-func portsOf(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (out []port) {
+func portsOf(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (out []limitedPort) {
 	for mode, ports := range PortsByMode(svc, tpl) {
 		for _, one := range ports {
 			protocol := cmp.Or(one.GetProtocol(), modelv1.PortProtocol_PORT_PROTOCOL_TCP)
-			out = append(out, port{published: one.GetPublished(), target: one.GetTarget(), protocol: protocol, mode: mode})
+			out = append(out, limitedPort{port{published: one.GetPublished(), target: one.GetTarget(), protocol: protocol, mode: mode}, one.GetFrom()})
 		}
 	}
 	return out
@@ -141,7 +181,7 @@ func (m portMapping) ports() []port {
 }
 
 // matches reports whether one has all properties that the mapping states.
-func (m portMapping) matches(one port) bool {
+func (m portMapping) matches(one limitedPort) bool {
 	if m.protocol != one.protocol || m.mode != "" && m.mode != one.mode || !m.target.contains(one.target) {
 		return false
 	}
@@ -154,7 +194,7 @@ func (m portMapping) matches(one port) bool {
 
 // suggestion returns a port with one of the numbers in a mapping that matches none. Users often name
 // a port by its published number, or omit the protocol.
-func (m portMapping) suggestion(ports []port) string {
+func (m portMapping) suggestion(ports []limitedPort) string {
 	for _, one := range ports {
 		published := one.published == m.target.first || m.published != (portRange{}) && one.published == m.published.first
 		if published || one.target == m.target.first {
@@ -164,13 +204,16 @@ func (m portMapping) suggestion(ports []port) string {
 	return ""
 }
 
-// parsePorts parses "8080:80/udp", "8000-8010:80-90" or "published=8080,target=80,mode=host".
+// parsePorts parses "8080:80/udp", "8000-8010:80-90" or "published=8080,target=80,mode=host,from=10.0.0.0/8".
 func parsePorts(text string) (m portMapping, err error) {
 	fields, err := portFields(strings.TrimSpace(text))
 	if err != nil {
 		return m, err
 	}
-	var badProtocol, badMode, badTarget, badPublished error
+	var badProtocol, badMode, badTarget, badPublished, badFrom error
+	if list, given := fields["from"]; given { // an empty value is a fault, because it can come from a variable that is not set
+		m.from, badFrom = portspec.NormalizeFrom(portspec.SplitFrom(list))
+	}
 	m.protocol, badProtocol = parseProtocol(fields["protocol"])
 	switch m.mode = strings.ToLower(fields["mode"]); m.mode {
 	case "", ingressMode, hostMode:
@@ -188,7 +231,7 @@ func parsePorts(text string) (m portMapping, err error) {
 			badPublished = fmt.Errorf("%s and %s have different numbers of ports", p, fields["target"])
 		}
 	}
-	return m, joinFaults(badProtocol, badMode, badTarget, badPublished)
+	return m, joinFaults(badProtocol, badMode, badTarget, badPublished, badFrom)
 }
 
 func parseProtocol(text string) (modelv1.PortProtocol, error) {
@@ -204,7 +247,7 @@ func parseProtocol(text string) (modelv1.PortProtocol, error) {
 	return 0, unknown
 }
 
-// portFields splits the short or the long form into its fields.
+// portFields splits the short or the long form into its fields. The values of several fields from become one list with commas.
 func portFields(text string) (map[string]string, error) {
 	if !strings.Contains(text, "=") {
 		return shortPortFields(text)
@@ -217,8 +260,14 @@ func portFields(text string) (map[string]string, error) {
 	for _, field := range list {
 		key, value, _ := strings.Cut(field, "=")
 		key = strings.ToLower(strings.TrimSpace(key))
-		if !slices.Contains([]string{"published", "target", "protocol", "mode"}, key) {
-			return nil, fmt.Errorf("unknown field %s, want published, target, protocol or mode", quote(key))
+		if _, err := portspec.ParseClients(key); err == nil {
+			return nil, fmt.Errorf("want from=%s, because each address or range needs a field of its own", key)
+		}
+		if !slices.Contains([]string{"published", "target", "protocol", "mode", "from"}, key) {
+			return nil, fmt.Errorf("unknown field %s, want published, target, protocol, mode or from", quote(key))
+		}
+		if earlier, repeated := fields[key]; repeated && key == "from" {
+			value = earlier + "," + value
 		}
 		fields[key] = strings.TrimSpace(value)
 	}
@@ -226,17 +275,24 @@ func portFields(text string) (map[string]string, error) {
 }
 
 func shortPortFields(text string) (map[string]string, error) {
+	fields := map[string]string{}
+	for prefix, address := range map[string]string{"127.0.0.1:": "127.0.0.1", "[::1]:": "::1"} {
+		if rest, has := strings.CutPrefix(text, prefix); has && strings.Count(rest, ":") == 1 {
+			text, fields["from"] = rest, address
+		}
+	}
 	ports, protocol, _ := strings.Cut(text, "/")
 	published, target, both := strings.Cut(ports, ":")
 	switch {
 	case strings.Contains(text, ","):
 		return nil, errors.New("want one port or one range; repeat the flag for others")
 	case strings.Contains(target, ":") || both && strings.Contains(published, "."):
-		return nil, errors.New("an address is not supported, because nodes publish a port on all their addresses")
+		return nil, errors.New("an address is not supported, except as in 127.0.0.1:8080:80 or [::1]:8080:80; to limit the clients, use published=8080,target=80,from=RANGE")
 	case !both:
 		published, target = "", ports
 	}
-	return map[string]string{"published": strings.TrimSpace(published), "target": strings.TrimSpace(target), "protocol": strings.TrimSpace(protocol)}, nil
+	fields["published"], fields["target"], fields["protocol"] = strings.TrimSpace(published), strings.TrimSpace(target), strings.TrimSpace(protocol)
+	return fields, nil
 }
 
 // parsePortRange parses "80" or "80-90".

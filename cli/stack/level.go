@@ -22,6 +22,7 @@ var keysOfField = map[string][]string{
 	"ContainerSpec.csi_node":        {"x-skep"},
 	"HealthCheck.probe":             {"x-skep"},
 	"Mount.type":                    {"volumes"},
+	"PublishedPort.from":            {"ports"},
 	"UpdateServiceRequest.canaries": {"x-skep", "canary"},
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -48,6 +49,9 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	u, err := d.newUpdate(old, s)
 	if err != nil {
 		return action{}, err
+	}
+	if len(u.keptLimits) > 0 {
+		d.warn(s.Path.With("ports"), "%s", portspec.KeptWarning(u.keptLimits, "x-skep: {from: all}"))
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
@@ -149,6 +153,8 @@ type update struct {
 	hasPassword bool
 	// leavesCanaries reports that the service needs a promotion afterwards.
 	leavesCanaries bool
+	// keptLimits contains the ports that stay limited although the stack has no limit for them.
+	keptLimits []*modelv1.PublishedPort
 }
 
 // newUpdate compares a service with what it should be. The table keyless has the settings that stack files lack. The
@@ -165,6 +171,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		return u, err
 	}
 	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
+	keptLimits := portspec.KeepLimits(portspec.All(was, wasTemplate), portspec.All(spec, template))
 	template.Container.Userns = containerspec.RequestedUserns(template.GetContainer().GetUserns(), wasTemplate.GetContainer().GetUserns())
 	request := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(old.GetService().GetId()),
 		Version: old.GetService().GetMeta().GetVersion(), Spec: spec, Template: template}
@@ -193,7 +200,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		request.Spec = was
 	}
 	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)
-	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword}
+	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword, keptLimits: keptLimits}
 	if maps.Equal(before, after) {
 		request.Template = nil
 		if u.hasPassword {

@@ -50,6 +50,11 @@ func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 			VolumeOptions: map[string]string{"type": "cifs", "device": "//files/data", "o": "username=a,password=hunter2"}}}
 	}
 	forbid := func(s stackspec.Service) { s.Template.Container.NoNewPrivileges = true }
+	port := func(from ...string) func(stackspec.Service) {
+		return func(s stackspec.Service) {
+			s.Template.HostPorts = []*modelv1.PublishedPort{{Published: 80, Target: 80, From: from}}
+		}
+	}
 	defaults := func(n uint32) func(stackspec.Service) { return func(s stackspec.Service) { s.Template.Defaults = n } }
 	for name, tt := range map[string]struct {
 		old, new func(stackspec.Service)
@@ -59,7 +64,11 @@ func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 		spec, template bool // the request has another spec, a template
 		waits          bool // for the end of an update
 	}{
-		"nothing":  {},
+		"nothing":                     {},
+		"a limit that the file lacks": {old: port("::1"), new: port()},
+		"all clients, as before":      {old: port(), new: port("all")},
+		"a removed limit": {old: port("::1"), new: port("all"), template: true, waits: true,
+			want: `~ ports.host.80:80/tcp: from=["::1"], protocol=tcp, published=80, target=80 -> from=["all"], protocol=tcp, published=80, target=80`},
 		"replicas": {new: func(s stackspec.Service) { s.Spec.GetReplicated().Replicas = 0 }, want: "~ deploy.replicas: 2 -> 0", spec: true},
 		"order":    {new: func(s stackspec.Service) { s.Template.Container.CapAdd = []string{"SYS_TIME", "NET_ADMIN"} }},
 		"environment": {new: func(s stackspec.Service) { s.Template.Container.Env = []string{"KEY=hunter3"} },

@@ -295,7 +295,11 @@ func describe(e *jsonschema.ValidationError) (all []finding) {
 			text = "want a name of letters, digits, dots, - and _"
 		}
 		for _, key := range k.Properties {
-			all = append(all, finding{path: append(slices.Clip(e.InstanceLocation), key), text: text})
+			f := finding{path: append(slices.Clip(e.InstanceLocation), key), text: text}
+			if key == "from" && slices.Contains(e.InstanceLocation, "ports") { // the field of --publish
+				f.text = "want it below x-skep, such as x-skep: {from: [192.168.7.0/24]}"
+			}
+			all = append(all, f)
 		}
 		return all
 	case *kind.Required:

@@ -146,11 +146,14 @@ func (t *translator) checkChosenKeys(at Path, mapping reflect.Value) {
 // checkExtensionKey checks one key of the part at.
 func (t *translator) checkExtensionKey(at Path, key string) {
 	isService := len(at) == 2 && at[0] == "services"
+	isPort := len(at) == 4 && at[0] == "services" && at[2] == "ports"
 	switch {
 	case !isOwnKey(key):
+	case key != ownKey && isPort:
+		t.fault(at.With(key), "want the key x-skep, such as x-skep: {from: [192.168.7.0/24]}")
 	case key != ownKey:
 		t.unsupported(at.With(key), "want the key x-skep, with a mapping of its settings, such as x-skep: {exclusive: true}")
-	case !isService:
+	case !isService && !isPort:
 		t.unsupported(at.With(key), "want it directly below the service, beside image")
 	}
 }

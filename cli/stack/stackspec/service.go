@@ -3,8 +3,6 @@ package stackspec
 import (
 	"cmp"
 	"math"
-	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -184,59 +182,4 @@ func (t *translator) reservations(at Path, s types.ServiceConfig, d types.Deploy
 		return nil
 	}
 	return out
-}
-
-// setPorts sets the published ports in a fixed order. Those of the tasks' own nodes belong to the
-// template.
-func (t *translator) setPorts(at Path, out Service, ports []types.ServicePortConfig) {
-	t.checkRepeatedPorts(at, ports)
-	for i, p := range ports {
-		at := at.With("ports", strconv.Itoa(i))
-		t.checkKeys(at, p, "target published protocol mode name app_protocol host_ip", nil)
-		if ip := p.HostIP; ip != "" && ip != "0.0.0.0" && ip != "::" {
-			t.unsupported(at, "the address %s: nodes publish a port on all their addresses", ip)
-		}
-		port := &modelv1.PublishedPort{Target: p.Target, Published: t.publishedPort(at, p.Published)}
-		port.Protocol = choose(t, at, strings.ToLower(cmp.Or(p.Protocol, "tcp")), map[string]modelv1.PortProtocol{
-			"tcp": modelv1.PortProtocol_PORT_PROTOCOL_TCP, "udp": modelv1.PortProtocol_PORT_PROTOCOL_UDP,
-		})
-		switch p.Mode {
-		case "", "ingress":
-			out.Spec.Ports = append(out.Spec.Ports, port)
-		case "host":
-			out.Template.HostPorts = append(out.Template.HostPorts, port)
-		default:
-			t.fault(at, "mode %q: want ingress or host", p.Mode)
-		}
-	}
-	for _, all := range [][]*modelv1.PublishedPort{out.Spec.GetPorts(), out.Template.GetHostPorts()} {
-		slices.SortStableFunc(all, func(a, b *modelv1.PublishedPort) int {
-			return cmp.Or(cmp.Compare(a.GetProtocol(), b.GetProtocol()), cmp.Compare(a.GetPublished(), b.GetPublished()), cmp.Compare(a.GetTarget(), b.GetTarget()))
-		})
-	}
-}
-
-// checkRepeatedPorts adds a fault for each port that a service publishes again. The managers refuse such a service too,
-// but only when the networks of the stack exist.
-func (t *translator) checkRepeatedPorts(at Path, ports []types.ServicePortConfig) {
-	published := make(map[string]bool)
-	for i, p := range ports {
-		port := p.Published + "/" + strings.ToLower(cmp.Or(p.Protocol, "tcp"))
-		if p.Published != "" && published[port] {
-			t.fault(at.With("ports", strconv.Itoa(i)), "port %s is already published by this service", port)
-		}
-		published[port] = true
-	}
-}
-
-// publishedPort parses the number of a published port. Without one, the managers choose it.
-func (t *translator) publishedPort(at Path, text string) uint32 {
-	if text == "" {
-		return 0
-	}
-	n, err := strconv.ParseUint(text, 10, 16)
-	if err != nil {
-		t.fault(at, "published port %q: want one port", text)
-	}
-	return uint32(n)
 }

@@ -222,7 +222,7 @@ func TestAFaultNamesItsSetting(t *testing.T) {
 			s.Volumes = []types.ServiceVolumeConfig{{Type: "volume", Source: "x", Target: "/x"}}
 		}, "services.web.volumes.0: volume x is not declared"},
 		"secret":            {func(s *types.ServiceConfig) { s.Secrets = []types.ServiceSecretConfig{{Source: "x"}} }, "services.web.secrets.x: x is not declared under secrets"},
-		"address of a port": {func(s *types.ServiceConfig) { s.Ports = []types.ServicePortConfig{{Target: 80, HostIP: "127.0.0.1"}} }, "services.web.ports.0: the address 127.0.0.1"},
+		"address of a port": {func(s *types.ServiceConfig) { s.Ports = []types.ServicePortConfig{{Target: 80, HostIP: "192.0.2.1"}} }, "services.web.ports.0: the address 192.0.2.1"},
 		"repeated port": {func(s *types.ServiceConfig) {
 			s.Ports = []types.ServicePortConfig{{Target: 80, Published: "80"}, {Target: 80, Published: "80", Protocol: "udp"}, {Target: 81, Published: "80", Protocol: "tcp"}, {Target: 82}, {Target: 83}}
 		}, "services.web.ports.2: port 80/tcp is already published by this service"},

@@ -33,8 +33,8 @@ services:
     logging:
       options: {max-size: 1m, max-file: "2"}
     ports:
-      - {published: 8080, target: 80}
-      - {published: 5353, target: 53, protocol: udp, mode: host}
+      - {published: 8080, target: 80, x-skep: {from: [192.168.7.0/24]}}
+      - {published: 5353, target: 53, protocol: udp, mode: host, host_ip: 127.0.0.1}
     volumes:
       - {type: bind, source: /srv, target: /srv, read_only: true, bind: {propagation: rslave, recursive: disabled}}
       - {type: tmpfs, target: /tmp, tmpfs: {size: 1m, mode: 0o770}}

@@ -63,11 +63,11 @@ func Network(r Request) *Page {
 
 func portsHead(s *state.Swarm) head {
 	var ways []string
-	open := 0
+	open, name := 0, func(r formatter.PortRange) string { return r.Published() + limitNote(r) }
 	for _, svc := range s.Services {
 		ranges := formatter.PortRanges(svc.Spec().GetPorts())
 		if open += len(svc.Spec().GetPorts()); len(ranges) > 0 {
-			ways = append(ways, svc.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), formatter.PortRange.Published), ", "))
+			ways = append(ways, svc.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), name), ", "))
 		}
 	}
 	h := head{First: "No port is open on every node."}

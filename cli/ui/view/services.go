@@ -216,9 +216,17 @@ func worstSlots(slots []*state.Slot) []*state.Slot {
 // openPorts returns the published ports of a service, and those that its tasks have on their nodes.
 func openPorts(s *state.Service) (ports []string) {
 	for _, r := range formatter.PortRanges(slices.Concat(s.Spec().GetPorts(), s.GetTemplate().GetHostPorts())) {
-		ports = append(ports, strings.TrimSuffix(r.Published()+"/"+r.Protocol(), "/tcp"))
+		ports = append(ports, strings.TrimSuffix(r.Published()+"/"+r.Protocol(), "/tcp")+limitNote(r))
 	}
 	return ports
+}
+
+// limitNote marks ports for some clients only.
+func limitNote(r formatter.PortRange) string {
+	if len(r.From()) == 0 {
+		return ""
+	}
+	return " (limited)"
 }
 
 func fraction(part, whole int) string { return summary.Number(part) + "/" + summary.Number(whole) }
