@@ -36,12 +36,12 @@ func pair(ports, other []*modelv1.PublishedPort) pairing {
 	return found
 }
 
-// counterpart returns the port of the other version from which p takes its limit, or nil.
-func (found pairing) counterpart(p *modelv1.PublishedPort) *modelv1.PublishedPort {
-	if o := found.same[Of(p)]; o != nil {
+// counterpart returns the port of the other version from which port takes its limit, or nil.
+func (p pairing) counterpart(port *modelv1.PublishedPort) *modelv1.PublishedPort {
+	if o := p.same[Of(port)]; o != nil {
 		return o
 	}
-	return found.moved[targetOf(p)]
+	return p.moved[targetOf(port)]
 }
 
 // KeepLimits gives each port without "from" the limit that it has in old, and returns these ports. A port also keeps its limit when
