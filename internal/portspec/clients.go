@@ -105,6 +105,14 @@ func FormatClients(clients netip.Prefix) string {
 // the host itself connects from 127.0.0.1 and ::1. Any other address would select the address of the server, not the client.
 func IsLoopbackBinding(address string) bool { return address == "127.0.0.1" || address == "::1" }
 
+// IsLoopbackOnly reports whether a port admits only clients with a loopback address.
+func IsLoopbackOnly(p *modelv1.PublishedPort) bool {
+	return IsLimited(p) && !slices.ContainsFunc(p.GetFrom(), func(text string) bool {
+		clients, err := ParseClients(text)
+		return err != nil || !clients.Addr().IsLoopback()
+	})
+}
+
 // maxListed limits the ports and the ranges that a message names. It counts the others.
 const maxListed = 5
 

@@ -12,7 +12,7 @@ import (
 type pairing struct {
 	// same has the ports of the other version by their published number.
 	same map[Port]*modelv1.PublishedPort
-	// moved has the limited ones whose published number this version lacks, by the port of the container.
+	// moved has the limited ones that this version lacks or leads to another target, by the port of the container.
 	moved map[Port]*modelv1.PublishedPort
 }
 
@@ -20,28 +20,35 @@ func targetOf(p *modelv1.PublishedPort) Port { return Port{Number: p.GetTarget()
 
 // pair returns the pairing for ports. If other has a published number twice, the first port counts.
 func pair(ports, other []*modelv1.PublishedPort) pairing {
-	own := make(map[Port]bool, len(ports))
+	ownTargets := make(map[Port]uint32, len(ports))
 	for _, p := range ports {
-		own[Of(p)] = true
+		ownTargets[Of(p)] = p.GetTarget()
 	}
 	found := pairing{same: map[Port]*modelv1.PublishedPort{}, moved: map[Port]*modelv1.PublishedPort{}}
 	for _, o := range slices.Backward(other) {
 		if o.GetPublished() != 0 {
 			found.same[Of(o)] = o
 		}
-		if IsLimited(o) && !own[Of(o)] {
+		if IsLimited(o) && ownTargets[Of(o)] != o.GetTarget() {
 			found.moved[targetOf(o)] = o
 		}
 	}
 	return found
 }
 
-// counterpart returns the port of the other version from which port takes its limit, or nil.
+// isUnchanged reports whether the other version has the port with the same published number and target.
+func (p pairing) isUnchanged(port *modelv1.PublishedPort) bool {
+	o := p.same[Of(port)]
+	return o != nil && o.GetTarget() == port.GetTarget()
+}
+
+// counterpart returns the port of the other version from which port takes its limit, or nil. A limit protects the program behind
+// the port, so the target counts before the published number.
 func (p pairing) counterpart(port *modelv1.PublishedPort) *modelv1.PublishedPort {
-	if o := p.same[Of(port)]; o != nil {
+	if o := p.moved[targetOf(port)]; o != nil && !p.isUnchanged(port) {
 		return o
 	}
-	return p.moved[targetOf(port)]
+	return p.same[Of(port)]
 }
 
 // KeepLimits gives each port without "from" the limit that it has in old, and returns these ports. A port also keeps its limit when
@@ -51,7 +58,7 @@ func (p pairing) counterpart(port *modelv1.PublishedPort) *modelv1.PublishedPort
 func KeepLimits(old, ports []*modelv1.PublishedPort) (kept []*modelv1.PublishedPort) {
 	found := pair(ports, old)
 	for _, p := range ports {
-		if found.same[Of(p)] == nil && len(p.GetFrom()) > 0 { // this is the moved port, and it states its clients
+		if !found.isUnchanged(p) && len(p.GetFrom()) > 0 { // this is the moved port, and it states its clients
 			delete(found.moved, targetOf(p))
 		}
 	}
@@ -59,7 +66,7 @@ func KeepLimits(old, ports []*modelv1.PublishedPort) (kept []*modelv1.PublishedP
 		switch o := found.counterpart(p); {
 		case len(p.GetFrom()) == 0 && IsLimited(o):
 			p.From, kept = slices.Clone(o.GetFrom()), append(kept, p)
-		case removesLimit(p) && o != nil && !IsLimited(o):
+		case removesLimit(p) && found.isUnchanged(p) && !IsLimited(o):
 			p.From = nil
 		}
 	}
@@ -105,4 +112,14 @@ func WithLimitsOf(now, ports []*modelv1.PublishedPort) (result []*modelv1.Publis
 // All returns the ports of a service in both modes.
 func All(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) []*modelv1.PublishedPort {
 	return slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
+}
+
+// Bypasses returns the ports for all clients that lead to the same port of the container as a limited one.
+func Bypasses(ports []*modelv1.PublishedPort) []*modelv1.PublishedPort {
+	open, limited := SplitLimited(ports)
+	protected := make(map[Port]bool, len(limited))
+	for _, p := range limited {
+		protected[targetOf(p)] = true
+	}
+	return slices.DeleteFunc(slices.Clone(open), func(p *modelv1.PublishedPort) bool { return !protected[targetOf(p)] })
 }

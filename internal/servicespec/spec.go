@@ -165,6 +165,9 @@ func (f *findings) exclusive(s *modelv1.ServiceSpec) {
 // maxPort is the highest port of TCP and UDP.
 const maxPort = 65535
 
+// dnsPort is the only published port that nodes do not serve at their loopback addresses.
+const dnsPort = 53
+
 // ports validates published ports, fills in the protocol and normalizes the clients. Managers choose a published port that is 0.
 func (f *findings) ports(all []*modelv1.PublishedPort) {
 	for _, p := range all {
@@ -176,5 +179,7 @@ func (f *findings) ports(all []*modelv1.PublishedPort) {
 		from, err := portspec.NormalizeFrom(p.GetFrom())
 		f.Check(err == nil, "port %d: %v", p.GetPublished(), err)
 		p.From = from
+		f.Check(p.GetPublished() != dnsPort || !portspec.IsLoopbackOnly(p),
+			"port 53 for loopback only: nodes leave that port of their loopback addresses to the host's name server; want another port, or other clients")
 	}
 }

@@ -54,11 +54,15 @@ func (a *admission) limitFallback(template *modelv1.TaskTemplate) (number uint64
 	return number, true, err
 }
 
-// warnOfLimits says that a rollback keeps the limits, and names the nodes on which a changed limit does not work as it should.
+// warnOfLimits says that a rollback keeps the limits, and names the ports that bypass a limit and the nodes on which a changed limit does not work as it should.
 func (a *admission) warnOfLimits() error {
-	_, limited := portspec.SplitLimited(portspec.All(a.svc.GetSpec(), a.templateOf(a.svc.GetTarget())))
+	ports := portspec.All(a.svc.GetSpec(), a.templateOf(a.svc.GetTarget()))
+	_, limited := portspec.SplitLimited(ports)
 	if len(limited) == 0 {
 		return nil
+	}
+	if open := portspec.Bypasses(ports); len(open) > 0 {
+		a.warnOfService("all clients still reach the target of a limited port through " + portspec.List(open) + "; limit or remove each such port")
 	}
 	if a.origin == rollback {
 		a.warnOfService(portspec.DescribeLimits(limited) + ", because a rollback does not change the clients of a port")

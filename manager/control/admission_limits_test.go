@@ -111,6 +111,28 @@ func TestARequestWithoutFromKeepsTheLimitAndWarns(t *testing.T) {
 	})
 }
 
+func TestAnOpenPortToTheTargetOfALimitedOneIsNamed(t *testing.T) {
+	inLimitWorld(t, func(w *world) {
+		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = ports("5432:5432", "80:80") })
+		got := w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) {
+			r.Spec.Ports = append(r.Spec.Ports, portFrom("5432", office)...)
+		})
+		if !strings.Contains(got, "all clients still reach the target of a limited port through port 5432;") {
+			w.Errorf("got the warnings %q, want one that names only port 5432", got)
+		}
+	})
+}
+
+func TestPort53IsRefusedIfOnlyLoopbackMayConnect(t *testing.T) {
+	inLimitWorld(t, func(w *world) {
+		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = portFrom("53:53", "127.0.0.1", office) })
+		err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = portFrom("53:53", "127.0.0.1", "::1") })
+		if err == nil || !strings.Contains(err.Error(), "port 53 for loopback only") {
+			w.Errorf("got %v, want a refusal, because no client could connect", err)
+		}
+	})
+}
+
 func TestNoRollbackRemovesTheLimitOfAHostPort(t *testing.T) {
 	limitWith := func(image string, canaries uint64) func(*controlv1.UpdateServiceRequest) {
 		return func(r *controlv1.UpdateServiceRequest) {
