@@ -53,7 +53,7 @@ func check(s *iostreams.Streams) *cli.Command {
 		Name:      "check",
 		Usage:     "show why containers do not reach others",
 		ArgsUsage: "[FROM TO]",
-		Description: "Without arguments, it checks the container network of this host, the way through the host to published ports and to the outside, and the links to the other nodes. On a manager, it also lists the unreachable nodes and broken pairs of the whole swarm. With arguments, it shows the first reason why the task FROM " +
+		Description: "Without arguments, it checks the container network of this host and the links to the other nodes. It sends real packets only as pings between containers, and as TCP connections from this host to its own published ports. For clients on other machines and for the way to the outside, it only looks up routes, which ignores firewall rules: also try a port from a client. On a manager, it also lists the unreachable nodes and broken pairs of the whole swarm. With arguments, it shows the first reason why the task FROM " +
 			"does not reach TO. FROM is a task: SERVICE.SLOT, a service or an id. TO can also be an IP address, or a published port such as :8080, :53/udp or FLOATING-ADDRESS:8080. " +
 			"The node of the task answers. A manager finds it if it is not this host; for this host the command needs no manager. \"ctl node inspect\" shows the links of other nodes. NODE is the name of a node, or its number in the networks if no manager answers. ENCRYPTION is off, or shows what encrypts: the kernel or " +
 			"a process. WireGuard repeats the handshake about every two minutes. " +

@@ -34,7 +34,7 @@ func isBypass(f nftables.Finding) bool {
 }
 
 // uncheckedRules returns what the check cannot know about the firewalls: whether they block what the operator wants to block.
-func uncheckedRules(report nftables.Report) (parts []string) {
+func uncheckedRules(report nftables.Report, servesPorts bool) (parts []string) {
 	add := func(format string, chains []nftables.Chain) {
 		var names []string
 		for _, c := range chains {
@@ -46,6 +46,9 @@ func uncheckedRules(report nftables.Report) (parts []string) {
 	}
 	add("who may connect to published ports: they pass the default of %s, so only a rule that refuses a client limits them", report.Passed)
 	add("which connections of containers and to published ports the rules of the host refuse: see %s", report.Filtering)
+	if servesPorts {
+		add("whether the prerouting rules in %s admit other machines to published ports: try a port from a client", report.Prerouting)
+	}
 	return parts
 }
 

@@ -2,6 +2,7 @@ package check
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -38,6 +39,27 @@ func TestTheRulesOfAChosenZoneAreNotChecked(t *testing.T) {
 	for _, got := range [][]string{i.uncheckedOfNode(), i.uncheckedOfConnection()} {
 		if !slices.Contains(got, uncheckedZone) {
 			t.Errorf("not checked: %q; want %q among them", got, uncheckedZone)
+		}
+	}
+}
+
+func TestPreroutingRulesAreNotCheckedOnANodeWithPorts(t *testing.T) {
+	t.Parallel()
+	report := nftables.Report{Prerouting: []nftables.Chain{{Family: "inet", Table: "own", Name: "early"}}}
+	if got := uncheckedRules(report, true); len(got) != 1 || !strings.Contains(got[0], "chain early of table inet own") {
+		t.Errorf("with ports: %q; want the chain", got)
+	}
+	if got := slices.Concat(uncheckedRules(report, false), uncheckedRules(nftables.Report{}, true)); len(got) > 0 {
+		t.Errorf("without ports, or without such a chain: %q; want nothing", got)
+	}
+}
+
+func TestOnlyAFailedProbeAtLoopbackRecommendsRulesForTheRouter(t *testing.T) {
+	t.Parallel()
+	for address, want := range map[string]bool{"127.0.0.1": true, "::1": true, "192.0.2.11": false} {
+		text := describeFailedProbe(netip.MustParseAddr(address), netip.MustParseAddr("169.254.77.2"), errors.New("no answer"))
+		if got := strings.Contains(text, "-I OUTPUT"); got != want {
+			t.Errorf("%q has a command: %v; want %v", text, got, want)
 		}
 	}
 }

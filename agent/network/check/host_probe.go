@@ -69,7 +69,7 @@ func hasAddress(host string, a netip.Addr) bool {
 	}) == nil
 }
 
-// probePorts connects from the host to its router as a client of a published port does, see [plan.ProbedPort]. It reports the
+// probePorts connects from the host to its router as a process of the host does to a published port, see [plan.ProbedPort]. It reports the
 // first address at which that fails. All addresses have the same family.
 func (i *Inspection) probePorts(ctx context.Context, host, router string, addresses ...netip.Addr) {
 	ipv6, target := addresses[0].Is6(), plan.RouterAddress.Addr()
@@ -87,11 +87,20 @@ func (i *Inspection) probePorts(ctx context.Context, host, router string, addres
 		if err == nil || i.aPortAnswers(host, a) {
 			continue
 		}
-		const format = `processes of this host cannot connect to published ports at %s (%v): a firewall rule of the host refuses the packets ` +
-			`to or from the router %s; with iptables, admit them with "%s"`
-		i.faults = append(i.faults, fault{text: fmt.Sprintf(format, a, err, target, AdmitRouterCommand(ipv6)), outside: true, ipv6: ipv6})
+		i.faults = append(i.faults, fault{text: describeFailedProbe(a, target, err), outside: true, ipv6: ipv6})
 		return
 	}
+}
+
+// describeFailedProbe returns the fault of an address at which the probe fails. The loopback address is probed first, so at any
+// other address the firewall is known to admit the router.
+func describeFailedProbe(at, router netip.Addr, err error) string {
+	text := fmt.Sprintf("processes of this host cannot connect to published ports at %s (%v): ", at, err)
+	if !at.IsLoopback() {
+		return text + "the loopback address works, so look for a firewall rule or a routing rule for this address, such as that of wg-quick for its tunnel"
+	}
+	const format = `a firewall rule of the host refuses the packets to or from the router %s; with iptables, admit them with "%s"`
+	return text + fmt.Sprintf(format, router, AdmitRouterCommand(at.Is6()))
 }
 
 // aPortAnswers reports whether one of the first published TCP ports with a ready task accepts a connection at an address. A firewall

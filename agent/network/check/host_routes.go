@@ -12,8 +12,7 @@ import (
 // those of clients behind each route, with their answers, and with those of containers. The measure is always what the kernel does
 // with the host's own packets. Where these do not arrive either, the host is not meant to communicate, and there is no fault.
 
-const uncheckedMarks = "whether published ports answer where routing rules select packets by their mark: the answers come in on " +
-	plan.HostLink + ", so your firewall must also mark forwarded packets"
+const uncheckedMarks = "whether published ports answer where routing rules select packets by their mark: the route lookups use no mark"
 
 // followRoutes adds the faults of the way out, and of the way between clients and published ports.
 func (i *Inspection) followRoutes(namespace string) error {

@@ -47,7 +47,7 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 	if i.have.Firewalld.Rules.HasForwardPorts && i.state.HasPorts() {
 		parts = append(parts, uncheckedStrict)
 	}
-	return append(parts, uncheckedRules(i.have.Firewalls)...)
+	return append(parts, uncheckedRules(i.have.Firewalls, i.servesPorts())...)
 }
 
 // uncheckedOfConnection returns what the check of a connection without a fault has not examined. The comparison with the

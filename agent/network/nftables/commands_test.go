@@ -25,13 +25,14 @@ func change[K, V comparable](want, have map[K]V) {
 }
 
 func TestAnySequenceOfChangesEndsInTheSameObjectsAsAFreshPlan(t *testing.T) {
+	example, _ := tableStates(t)
 	ids := make([]id.ID, 60)
 	for i := range ids {
 		ids[i] = id.New()
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		var kernel, want plan.Objects
-		table := emptyLike(plan.SampleTables()[0])
+		table := emptyLike(example[0])
 		kernel = plan.Objects{
 			Routes: map[plan.RouteKey]plan.Hop{}, Rules: map[plan.Rule]none{}, Neighbours: map[plan.Neighbour]overlay.HardwareAddr{}, Tunnels: map[overlay.HardwareAddr]netip.Addr{},
 		}

@@ -1,6 +1,7 @@
 package nftables
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,11 +110,14 @@ type Report struct {
 	Filtering []Chain
 	// Passed contains the chains that refuse other forwarded packets by default, and accept these.
 	Passed []Chain
+	// Prerouting contains the chains of nftables that may refuse packets before the host routes them.
+	Prerouting []Chain
 }
 
 // Inspect examines the firewalls of other programs, and changes nothing.
 func (e Exception) Inspect(ctx context.Context) (Report, error) {
-	var report Report
+	prerouting, preroutingErr := e.readPrerouting()
+	report := Report{Prerouting: prerouting}
 	tables, err := e.readNftables()
 	for _, f := range legacyFirewalls {
 		table, err := f.read(ctx, e)
@@ -128,5 +132,5 @@ func (e Exception) Inspect(ctx context.Context) (Report, error) {
 		report.Filtering = append(report.Filtering, plan.filtering...)
 		report.Passed = append(report.Passed, plan.passed...)
 	}
-	return report, err
+	return report, cmp.Or(err, preroutingErr)
 }

@@ -14,22 +14,23 @@ import (
 
 // readNftables returns the tables of other programs that see forwarded packets.
 func (e Exception) readNftables() ([]*foreignTable, error) {
-	ip, errIP := e.readFamily("ip", unix.NFPROTO_IPV4)
-	ip6, errIP6 := e.readFamily("ip6", unix.NFPROTO_IPV6)
-	inet, errInet := e.readFamily("inet", unix.NFPROTO_INET)
+	forwards := func(c *foreignChain) bool { return c.forwardHook }
+	ip, errIP := e.readFamily("ip", unix.NFPROTO_IPV4, forwards)
+	ip6, errIP6 := e.readFamily("ip6", unix.NFPROTO_IPV6, forwards)
+	inet, errInet := e.readFamily("inet", unix.NFPROTO_INET, forwards)
 	if err := errors.Join(errIP, errIP6, errInet); err != nil {
 		return nil, fmt.Errorf("read the rules of other firewalls: %w", err)
 	}
 	return slices.Concat(ip, ip6, inet), nil
 }
 
-// readFamily returns the tables of a family that have a chain at the forward hook, except the table of this package.
-func (e Exception) readFamily(family string, number uint8) ([]*foreignTable, error) {
+// readFamily returns the tables of a family that have a wanted chain, except the table of this package.
+func (e Exception) readFamily(family string, number uint8, isWanted func(*foreignChain) bool) ([]*foreignTable, error) {
 	chains, err := askNftables(number, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, unix.NLM_F_DUMP)
 	if err != nil {
 		return nil, err
 	}
-	var forwarding []*foreignTable
+	var wanted []*foreignTable
 	byName := map[string]*foreignTable{}
 	for _, a := range chains {
 		name := Chain{Family: family, Table: stringOf(a[unix.NFTA_CHAIN_TABLE]), Name: stringOf(a[unix.NFTA_CHAIN_NAME])}
@@ -39,18 +40,20 @@ func (e Exception) readFamily(family string, number uint8) ([]*foreignTable, err
 		t := byName[name.Table]
 		c := t.addChain(name)
 		c.references = int(numberOf(a[unix.NFTA_CHAIN_USE])) // the kernel also counts the chain's own rules, see readRules
-		c.forwardHook = numberOf(attributesOf(a[unix.NFTA_CHAIN_HOOK])[unix.NFTA_HOOK_HOOKNUM]) == unix.NF_INET_FORWARD
-		c.policyDrop = c.forwardHook && numberOf(a[unix.NFTA_CHAIN_POLICY]) == kernelDrop
-		if c.forwardHook && name.Table != "skep" && !slices.Contains(forwarding, t) {
-			forwarding = append(forwarding, t)
+		hook := numberOf(attributesOf(a[unix.NFTA_CHAIN_HOOK])[unix.NFTA_HOOK_HOOKNUM])
+		c.forwardHook = hook == unix.NF_INET_FORWARD
+		c.filtersPrerouting = hook == unix.NF_INET_PRE_ROUTING && stringOf(a[unix.NFTA_CHAIN_TYPE]) == "filter" // a subchain has no type
+		c.policyDrop = (c.forwardHook || c.filtersPrerouting) && numberOf(a[unix.NFTA_CHAIN_POLICY]) == kernelDrop
+		if isWanted(c) && name.Table != "skep" && !slices.Contains(wanted, t) {
+			wanted = append(wanted, t)
 		}
 	}
-	for _, t := range forwarding {
+	for _, t := range wanted {
 		if err := e.readRules(t); err != nil {
 			return nil, err
 		}
 	}
-	return forwarding, nil
+	return wanted, nil
 }
 
 // readRules adds the rules to the chains of a table.

@@ -64,8 +64,12 @@ func (r foreignRule) onlyLogs() bool { return r.scope == allPackets && r.verdict
 // A foreignChain is a chain in the table of another program.
 type foreignChain struct {
 	Chain
-	// forwardHook is true if the kernel sends forwarded packets to the chain. Only then can it have the policy drop.
-	forwardHook, policyDrop bool
+	// forwardHook is true if the kernel sends forwarded packets to the chain.
+	forwardHook bool
+	// filtersPrerouting is true for a filter chain of nftables at the prerouting hook.
+	filtersPrerouting bool
+	// policyDrop is only set for these two kinds of chains.
+	policyDrop bool
 	// references is the number of rules and map elements that lead to the chain.
 	references int
 	// rules contains the rules of other programs, and own those of the exception.

@@ -2,6 +2,7 @@ package plan
 
 import (
 	_ "embed" // for the rules
+	"fmt"
 	"slices"
 )
 
@@ -34,13 +35,21 @@ func (p *Plans) addProbe() {
 	}
 }
 
-// ReadyTCPPorts returns the published TCP ports that lead to a ready task, in ascending order.
-func (o *Objects) ReadyTCPPorts() (ports []uint16) {
+// ReadyTCPPorts returns the published TCP ports that lead to a ready task, in ascending order. Those for some clients only come
+// last, because they can refuse the host.
+func (o *Objects) ReadyTCPPorts() []uint16 {
+	var open, limited []uint16
 	for p, backends := range o.ports {
-		if p.Protocol == "tcp" && len(backends) > 0 {
-			ports = append(ports, p.Number)
+		if p.Protocol != "tcp" || len(backends) == 0 {
+			continue
+		}
+		if _, isLimited := o.Router.Elements[Element{"limited_ports", fmt.Sprintf("%s . %s", RouterAddress.Addr(), p)}]; isLimited {
+			limited = append(limited, p.Number)
+		} else {
+			open = append(open, p.Number)
 		}
 	}
-	slices.Sort(ports)
-	return ports
+	slices.Sort(open)
+	slices.Sort(limited)
+	return append(open, limited...)
 }
