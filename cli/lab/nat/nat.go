@@ -98,6 +98,9 @@ func (n *NAT) apply(ctx context.Context) error {
 		}
 		n.loaded = want
 	}
+	if err := disableIPv6(n.Bridge); err != nil {
+		return err
+	}
 	n.firewalld.Link = n.record.link()
 	return errors.Join(setForwarding("1", append(closed, n.Bridge)), n.record.exception().Add(ctx), n.firewalld.Pass(ctx))
 }
@@ -230,6 +233,16 @@ func setForwarding(value string, links []string) error {
 		}
 	}
 	return nil
+}
+
+// disableIPv6 keeps the hosts from reaching this machine at a link-local address. The zone "trusted" of firewalld would accept that,
+// and a rule for fe80::/10 would also affect the other links of the zone. The setting ends with the bridge, so it needs no record.
+func disableIPv6(bridge string) error {
+	err := os.WriteFile("/proc/sys/net/ipv6/conf/"+bridge+"/disable_ipv6", []byte("1"), 0)
+	if errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6
+		return nil
+	}
+	return err
 }
 
 // closedLinks returns the links at which answers from the outside can arrive, and that do not forward them.
