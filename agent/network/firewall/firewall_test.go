@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -151,8 +152,17 @@ func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
 		"rules with another purpose": {config: firewalld.Config{Zones: public(`rule family="ipv4" source address="192.0.2.1" service name="ssh" reject`,
 			`rule family="ipv4" source address="169.254.77.2" drop`, `rule family="ipv4" source address="192.0.2.1" accept`)}},
 		"the zone drop": {firewalld.Config{Zones: map[string]firewalld.Zone{"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}}}}, []string{direct}},
+		"the zone drop with a log": {firewalld.Config{Zones: map[string]firewalld.Zone{
+			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule family="ipv4" source address="192.0.2.1" log`}},
+		}}, []string{direct}},
+		"the zone drop with an open port": {config: firewalld.Config{Zones: map[string]firewalld.Zone{
+			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule service name="http" accept`}},
+		}}},
+		"strict with a forward port": {firewalld.Config{Zones: public(), Rules: nftables.Firewalld{IsStrict: true, HasForwardPorts: true}}, []string{"StrictForwardPorts=no"}},
+		"a reload that keeps links":  {firewalld.Config{Zones: public(), RestoresLinks: true}, []string{"FlushAllOnReload=no firewall-cmd --reload"}},
 		"policies": {firewalld.Config{Zones: map[string]firewalld.Zone{"skep": {}}, Policies: map[string]firewalld.Policy{
-			"in": {Ingress: []string{"ANY"}, RichRules: []string{client}}, "out": {Ingress: []string{"skep"}, RichRules: []string{`rule service name="smtp" drop`}},
+			"in":  {Ingress: []string{"ANY"}, Zone: firewalld.Zone{RichRules: []string{client}}},
+			"out": {Ingress: []string{"skep"}, Zone: firewalld.Zone{RichRules: []string{`rule service name="smtp" drop`}}},
 		}}, []string{"in the policy in "}},
 		"many rules": {firewalld.Config{Zones: public(slices.Repeat([]string{client}, maxRules+2)...)}, append(slices.Repeat([]string{client}, maxRules), "either: 2")},
 		"a chosen zone without a way out": {firewalld.Config{Zones: map[string]firewalld.Zone{"dmz": {Target: "default", Interfaces: []string{"skep0"}}}},

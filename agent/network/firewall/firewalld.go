@@ -35,21 +35,22 @@ func zoneOption(c *firewalld.Config, arrivals []nftables.Connection) string {
 }
 
 func firewalldProblems(c *firewalld.Config) (problems []Problem) {
-	if zone := c.ChosenZone(containers); zone != "" && !c.MayForward(zone) {
+	if zone := c.ChosenZone(containers); zone != "" && !c.MayForward(containers, zone) {
 		problems = append(problems, Problem{
 			Kind: ContainersBlocked, Fix: policyCommands(zone),
-			Text: fmt.Sprintf("containers cannot reach other machines, because no policy of firewalld lets their zone %s forward packets", zone),
+			Text: fmt.Sprintf("containers cannot reach other machines, because no policy of firewalld lets their zone %s forward packets to the outside", zone),
 		})
 	}
 	if c.NeedsReload(containers) {
 		problems = append(problems, Problem{
 			Kind: ContainersBlocked, Fix: "firewall-cmd --reload",
-			Text: "the zone trusted of firewalld does not accept packets, so containers reach other machines only if you reload firewalld after the first one has started",
+			Text: "containers reach other machines only if you reload firewalld after the first one has started, " +
+				"because the zone trusted does not accept packets or firewalld has FlushAllOnReload=no",
 		})
 	}
-	if c.Rules.IsStrict && !c.Rules.HasForwardPorts {
+	if c.Rules.IsStrict {
 		problems = append(problems, Problem{
-			Kind: ContainersBlocked, Text: "firewalld rejects all connections to published ports, because it has StrictForwardPorts=yes",
+			Kind: ContainersBlocked, Text: "firewalld rejects connections to published ports, because it has StrictForwardPorts=yes",
 			Fix: "sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload",
 		})
 	}

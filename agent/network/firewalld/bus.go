@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/godbus/dbus/v5"
@@ -74,9 +75,20 @@ func (b *bus) connect(ctx context.Context) (err error) {
 
 // call calls a method, whose name is relative to busName. It stores the answer in result, unless that is nil.
 func (b *bus) call(ctx context.Context, object dbus.ObjectPath, method string, result any, arguments ...any) error {
+	return b.callAny(ctx, object, busName+"."+method, result, arguments...)
+}
+
+// readOption returns an option of firewalld.conf.
+func (b *bus) readOption(ctx context.Context, name string) (value string, err error) {
+	err = b.callAny(ctx, configPath, "org.freedesktop.DBus.Properties.Get", &value, busName+".config", name)
+	return value, err
+}
+
+// callAny is like call, but takes the full name of the method.
+func (b *bus) callAny(ctx context.Context, object dbus.ObjectPath, method string, result any, arguments ...any) error {
 	ctx, stop := context.WithTimeout(ctx, callTimeout)
 	defer stop()
-	answer := b.conn.Object(busName, object).CallWithContext(ctx, busName+"."+method, dbus.FlagNoAutoStart, arguments...)
+	answer := b.conn.Object(busName, object).CallWithContext(ctx, method, dbus.FlagNoAutoStart, arguments...)
 	err := answer.Err
 	if err == nil && result != nil {
 		err = answer.Store(result)
@@ -85,7 +97,7 @@ func (b *bus) call(ctx context.Context, object dbus.ObjectPath, method string, r
 		b.conn.Close()
 	}
 	if err != nil {
-		return fmt.Errorf("firewalld: %s%q: %w", method, arguments, err)
+		return fmt.Errorf("firewalld: %s%q: %w", strings.TrimPrefix(method, busName+"."), arguments, err)
 	}
 	return nil
 }

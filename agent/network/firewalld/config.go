@@ -29,6 +29,10 @@ type Config struct {
 	Policies map[string]Policy
 	Direct   []DirectRule
 	Rules    nftables.Firewalld
+	// RestoresLinks is true with FlushAllOnReload=no. A reload then keeps the runtime links of a zone, but not the rich rules.
+	RestoresLinks bool
+	// Uplinks contains the links of the host's default routes.
+	Uplinks []string
 }
 
 // A Zone has the rules for the packets from some links and sources to the host. Its target also decides about forwarded packets.
@@ -45,7 +49,11 @@ type Zone struct {
 type Port struct{ Range, Protocol string }
 
 // A Policy has the rules for the packets from some zones to others.
-type Policy struct{ Ingress, Egress, RichRules []string }
+type Policy struct {
+	Ingress, Egress []string
+	// Zone has the target and the rules of the policy.
+	Zone
+}
 
 // A DirectRule is a rule that firewalld passes to iptables.
 type DirectRule struct {
@@ -78,12 +86,23 @@ func (b *bus) readConfig(ctx context.Context) (*Config, error) {
 	for _, name := range policies {
 		if _, isActive := activePolicies[name]; isActive || name == OwnPolicy {
 			var p Policy
-			fields := map[string]any{"ingress_zones": &p.Ingress, "egress_zones": &p.Egress, "rich_rules": &p.RichRules}
+			fields := map[string]any{
+				"ingress_zones": &p.Ingress, "egress_zones": &p.Egress, "target": &p.Target, "rich_rules": &p.RichRules,
+				"services": &p.Services, "protocols": &p.Protocols, "ports": &p.Ports, "source_ports": &p.SourcePorts,
+			}
 			if err := b.readSettings(ctx, runtimePath, "policy.getPolicySettings", fields, name); err != nil {
 				return nil, err
 			}
 			c.Policies[name] = p
 		}
+	}
+	flushes, err := b.readOption(ctx, "FlushAllOnReload")
+	if err != nil {
+		return nil, err
+	}
+	c.RestoresLinks = slices.Contains([]string{"no", "false"}, strings.ToLower(flushes))
+	if c.Uplinks, err = readUplinks(); err != nil {
+		return nil, err
 	}
 	return c, nil
 }
@@ -125,27 +144,11 @@ func (c *Config) chosenByName(l Link) string {
 // ZoneOf returns the zone of a link of the host.
 func (c *Config) ZoneOf(link string) string {
 	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
-		if slices.ContainsFunc(c.Zones[name].Interfaces, func(pattern string) bool { return matchesLink(pattern, link) }) {
+		if c.Zones[name].hasLink(link) {
 			return name
 		}
 	}
 	return c.DefaultZone
-}
-
-// MayForward reports whether anything can let packets from a zone pass to other machines.
-func (c *Config) MayForward(zone string) bool {
-	z := c.Zones[zone]
-	hasNeighbours := len(z.Interfaces)+len(z.Sources) > 1
-	if z.Target == targetAccept || z.Forward && hasNeighbours {
-		return true
-	}
-	for _, p := range c.Policies {
-		fromZone := slices.Contains(p.Ingress, zone) && !slices.Contains(p.Egress, hostZone)
-		if fromZone || slices.Contains(p.Ingress, anyZone) && slices.Contains(p.Egress, anyZone) {
-			return true
-		}
-	}
-	return false
 }
 
 // matchesLink reports whether an interface of a zone selects a link. A plus sign at its end stands for any text.

@@ -52,35 +52,46 @@ func RouterLink(owner string) Link {
 // A Keeper keeps the packets of a link passing. Its methods must not be called concurrently.
 type Keeper struct {
 	Link Link
+	// Beside runs the part of Pass that waits for firewalld, on the calling goroutine. May be nil.
+	Beside func(work func() error) error
 
-	// passed is the version of the host's rules before the last Pass that has succeeded; nil: none.
-	passed *nftables.Version
-	failed error // of the last Pass
+	// passed is the version of the host's rules before the last Pass that has made all its changes; nil: none.
+	passed  *nftables.Version
+	failed  error // why the last Pass has not made all its changes
+	blocked error // why the chosen zone had no way out at the last Pass
 }
 
-// Pass makes the changes that are missing. It asks firewalld only if the rules of the host have changed since the last success.
+// Pass makes the changes that are missing. It also fails if the operator has chosen a zone that cannot forward the packets. When it
+// has made all changes, it asks firewalld again only after the rules of the host have changed.
 func (k *Keeper) Pass(ctx context.Context) error {
 	version, err := nftables.ReadVersion()
 	if err != nil {
 		return err
 	}
 	if k.passed != nil && *k.passed == version {
-		return nil
+		return k.blocked
 	}
-	k.passed, k.failed = nil, nil
-	if err := withFirewalld(ctx, func(b *bus) error { return k.Link.pass(ctx, b) }); err != nil {
+	k.passed, k.failed, k.blocked = nil, nil, nil
+	if err := withFirewalld(ctx, func(b *bus) error {
+		if k.Beside == nil {
+			return k.pass(ctx, b)
+		}
+		return k.Beside(func() error { return k.pass(ctx, b) })
+	}); err != nil {
 		k.failed = fmt.Errorf("let the packets from %s pass firewalld: %w", k.Link.Name, err)
 		return k.failed
 	}
 	k.passed = &version
-	return nil
+	return k.blocked
 }
 
-func (l Link) pass(ctx context.Context, b *bus) error {
+func (k *Keeper) pass(ctx context.Context, b *bus) error {
 	c, err := b.readConfig(ctx)
 	if err != nil {
 		return err
 	}
+	l := k.Link
+	k.blocked = l.chosenObstacle(c)
 	zone, noZone := l.zoneIn(c)
 	err = errors.Join(noZone, l.moveTo(ctx, b, c, zone))
 	if l.Owner == "" || c.chosenByName(l) != "" {
@@ -126,17 +137,27 @@ func (k *Keeper) Status(ctx context.Context) Status {
 
 // obstacle returns why firewalld rejects all packets from the link to other machines, or nil.
 func (l Link) obstacle(c *Config) error {
-	if zone := c.ChosenZone(l); zone != "" {
-		if !c.MayForward(zone) {
-			return fmt.Errorf(`you have chosen the zone %s for %s, and no policy lets that zone forward packets; "ctl host check" prints the commands for one`, zone, l.Name)
-		}
-		return nil
+	if c.ChosenZone(l) != "" {
+		return l.chosenObstacle(c)
 	}
 	zone, err := l.zoneIn(c)
 	if err == nil && !l.isIn(c, zone) {
 		err = fmt.Errorf("%s is not in the zone %s yet", l.Name, zone)
 	}
 	return err
+}
+
+// chosenObstacle returns an error if the operator has chosen a zone for the link, and that zone has no way out.
+func (l Link) chosenObstacle(c *Config) error {
+	zone := c.ChosenZone(l)
+	if zone == "" || c.MayForward(l, zone) {
+		return nil
+	}
+	err := fmt.Errorf("you have chosen the zone %s for %s, and no policy lets that zone forward packets to the outside", zone, l.Name)
+	if l.Owner == "" {
+		return err
+	}
+	return fmt.Errorf(`%w; "ctl host check" prints the commands for one`, err)
 }
 
 // Read returns the runtime configuration of firewalld, or nil if the host does not use firewalld or after an error.

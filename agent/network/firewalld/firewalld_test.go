@@ -4,12 +4,14 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/internal/testenv"
 )
 
 // The tests with a real firewalld are in integration/lab/hosts.
@@ -100,6 +102,9 @@ func TestContainersGetTheRulesOfTheDefaultZoneInTheirOrder(t *testing.T) {
 			[]string{"32699 reject", `32000 service name="ssh" accept`, `32000 port port="9100-9101" protocol="tcp" accept`, `32698 protocol value="icmp" accept`}},
 		"a default zone that drops":   {Zone{Target: "DROP"}, trustedZone, []string{"32699 reject"}},
 		"a default zone that accepts": {Zone{Target: targetAccept}, OwnZone, []string{"32699 accept"}},
+		"types of ICMP": {Zone{Target: targetDefault, RichRules: []string{
+			`rule icmp-type name="timestamp-request" drop`, `rule family="ipv4" icmp-type name="echo-request" drop`,
+		}}, OwnZone, []string{`32000 icmp-type name="echo-request" drop`}},
 		"rich rules": {Zone{Target: targetDefault, Services: []string{"ssh"}, RichRules: []string{
 			`rule priority="5" service name="http" accept`,
 			`rule family="ipv4" source NOT address="10.0.0.0/8" service name="ssh" drop`,
@@ -117,6 +122,68 @@ func TestContainersGetTheRulesOfTheDefaultZoneInTheirOrder(t *testing.T) {
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got %q; want %q", name, got, tt.want)
 		}
+	}
+}
+
+func TestTheLinkLeavesTheZoneTrustedIfAReloadWouldKeepItWithoutItsRules(t *testing.T) {
+	t.Parallel()
+	c := newConfig(map[string]Zone{trustedZone: {Target: targetAccept, Interfaces: []string{"skep0+"}}})
+	c.RestoresLinks = true
+	zone, err := testLink.zoneIn(c)
+	if got, want := testLink.changesFor(c, zone), []change{{removeInterface, trustedZone, "skep0+"}}; err == nil || !slices.Equal(got, want) {
+		t.Errorf("changes %v, %v; want %v and an error", got, err, want)
+	}
+}
+
+func TestAChosenZoneNeedsAWayToTheDefaultRoute(t *testing.T) {
+	t.Parallel()
+	policy := func(from, to, target string, rules ...string) Policy {
+		return Policy{Ingress: []string{from}, Egress: []string{to}, Zone: Zone{Target: target, RichRules: rules}}
+	}
+	const accept = `rule family="ipv4" source address="169.254.77.2" accept`
+	alone := Zone{Interfaces: []string{"skep0"}}
+	for name, tt := range map[string]struct {
+		zone   Zone
+		policy Policy
+		passes bool
+	}{
+		"forwarding to a private link":   {zone: Zone{Forward: true, Interfaces: []string{"skep0", "wg0"}}},
+		"forwarding to the uplink":       {zone: Zone{Forward: true, Interfaces: []string{"skep0", "eth0"}}, passes: true},
+		"forwarding to all addresses":    {zone: Zone{Forward: true, Sources: []string{"0.0.0.0/0"}}, passes: true},
+		"all addresses, no forwarding":   {zone: Zone{Sources: []string{"0.0.0.0/0"}}},
+		"a source against spoofing":      {zone: Zone{Target: "DROP", Forward: true, Sources: []string{"169.254.0.0/16"}}},
+		"a policy that rejects":          {alone, policy("internal", anyZone, "REJECT"), false},
+		"a policy that continues":        {alone, policy(anyZone, anyZone, "CONTINUE"), false},
+		"a policy to another zone":       {alone, policy(anyZone, "docker", targetAccept), false},
+		"a policy to the host":           {alone, policy(anyZone, hostZone, targetAccept), false},
+		"a policy to the uplink":         {alone, policy(anyZone, "public", targetAccept), true},
+		"a policy with a rule":           {alone, policy("internal", anyZone, "CONTINUE", accept), true},
+		"a policy for different sources": {alone, policy("internal", anyZone, "CONTINUE", strings.Replace(accept, "169.254", "10.0", 1)), false},
+	} {
+		c := newConfig(map[string]Zone{"internal": tt.zone})
+		c.Uplinks, c.Policies["own"] = []string{"eth0"}, tt.policy
+		if err := testLink.chosenObstacle(c); (err == nil) != tt.passes {
+			t.Errorf("%s: %v; want packets to pass: %v", name, err, tt.passes)
+		}
+	}
+}
+
+func TestTheUplinksAreTheLinksOfDefaultRoutes(t *testing.T) {
+	testenv.Need(t, "ip")
+	networktest.NeedKernel(t)
+	const script = `for i in 1 2 3; do ip link add eth$i up type veth peer name peer$i; ip link set peer$i up; ip address add 10.0.$i.1/24 dev eth$i; done
+		ip route add default nexthop via 10.0.1.2 nexthop via 10.0.3.2`
+	if err := networktest.NewNamespace(t).Do(func() error {
+		if err := exec.CommandContext(t.Context(), "sh", "-ec", script).Run(); err != nil {
+			return err
+		}
+		got, err := readUplinks()
+		if want := []string{"eth1", "eth3"}; !slices.Equal(got, want) {
+			t.Errorf("uplinks %q; want %q", got, want)
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
 	}
 }
 

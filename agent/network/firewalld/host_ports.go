@@ -77,7 +77,7 @@ func (z Zone) stepsFor(source netip.Prefix) map[int][]string {
 	}
 	for _, text := range slices.Sorted(slices.Values(z.RichRules)) {
 		r := ParseRichRule(text)
-		if r.Action == "" || r.IsOwn() || !r.appliesTo(source) {
+		if r.Action == "" || r.IsOwn() || !r.appliesTo(source) || !r.canGetFamily() {
 			continue
 		}
 		order := 2 * r.Priority
@@ -108,7 +108,9 @@ func (z Zone) openElements() (elements []string) {
 
 // RefusesAll reports whether a zone only refuses packets, as the zones "drop" and "block" do.
 func (z Zone) RefusesAll() bool {
-	return z.Target != targetAccept && z.Target != targetDefault && len(z.openElements())+len(z.RichRules) == 0
+	accepts := func(rule string) bool { return ParseRichRule(rule).Accepts() }
+	opensSome := len(z.openElements()) > 0 || slices.ContainsFunc(z.RichRules, accepts)
+	return z.Target != targetAccept && z.Target != targetDefault && !opensSome
 }
 
 // acceptsICMP reports whether a zone accepts all types of ICMP without a rule.

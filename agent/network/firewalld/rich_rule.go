@@ -49,6 +49,15 @@ func ParseRichRule(text string) (r RichRule) {
 	return r
 }
 
+// Accepts reports whether the rule accepts the packets that it matches.
+func (r RichRule) Accepts() bool { return r.Action == "accept" }
+
+// canGetFamily reports whether firewalld takes a copy of the rule for each IP family to which the rule applies. Most types of ICMP
+// exist in only one family, and firewalld refuses a rule that names the other one.
+func (r RichRule) canGetFamily() bool {
+	return r.Family != "" || !strings.Contains(r.Rest, `icmp-type name="`)
+}
+
 // Refuses reports whether the rule rejects or drops the packets that it matches.
 func (r RichRule) Refuses() bool { return r.Action == "reject" || r.Action == "drop" }
 

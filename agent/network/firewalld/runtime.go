@@ -31,17 +31,23 @@ func (l Link) mayUse(c *Config, zone string) bool {
 // has one of the link's sources takes precedence anyway, and may not cover both IP families.
 func (l Link) zoneIn(c *Config) (string, error) {
 	_, hasPolicy := c.Policies[OwnPolicy]
+	var unfit string
 	switch {
 	case c.chosenByName(l) != "":
 		return "", nil
 	case l.mayUse(c, OwnZone) && hasPolicy:
 		return OwnZone, nil
-	case c.Zones[trustedZone].Target == targetAccept:
+	case c.Zones[trustedZone].Target != targetAccept:
+		unfit = "does not accept packets"
+	case c.RestoresLinks:
+		unfit = "would open all ports of the host after a reload with FlushAllOnReload=no"
+	default:
 		return trustedZone, nil
-	case l.Owner == "":
-		return "", fmt.Errorf("the zone %s does not accept packets: put %s into a zone that may forward them", trustedZone, l.Name)
 	}
-	return "", fmt.Errorf(`the zone %s is not loaded yet, and the zone %s does not accept packets: run "firewall-cmd --reload"`, OwnZone, trustedZone)
+	if l.Owner == "" {
+		return "", fmt.Errorf("the zone %s %s: put %s into a zone that may forward packets", trustedZone, unfit, l.Name)
+	}
+	return "", fmt.Errorf(`the zone %s is not loaded yet, and the zone %s %s: run "firewall-cmd --reload"`, OwnZone, trustedZone, unfit)
 }
 
 // NeedsReload reports whether firewalld has no zone yet into which [Keeper.Pass] can put a link.

@@ -78,7 +78,11 @@ func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, err
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
 	}
-	return r.correct(ctx, c, host, router, next, closed)
+	results, err := r.correct(ctx, c, host, router, next, closed)
+	if errors.Is(err, ErrGaveWay) {
+		return nil, err
+	}
+	return results, errors.Join(err, r.passFirewalld(ctx)) // last, because it can be slow, and Avoid needs a finished comparison
 }
 
 // correct makes the objects match next. It can give way between the steps whose time grows with the number of tasks.
@@ -221,7 +225,6 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 	return errors.Join(
 		router.Do(func() error { return r.firewall.Apply(ctx, r.tables(ctx, want.Router, ipv6.Router)...) }),
 		host.Do(func() error {
-			r.passFirewalld(ctx)
 			checked := r.hostFirewall.Generation()
 			if !r.hostFirewall.IsCurrent() {
 				var err error

@@ -21,15 +21,25 @@ func newFirewalldKeeper(cfg Config) firewalldKeeper {
 	return firewalldKeeper{Keeper: firewalld.Keeper{Link: firewalld.RouterLink(cfg.RunDir)}}
 }
 
-// passFirewalld lets the packets of containers pass firewalld. It logs each failure once, and the next comparison tries again. The
-// caller's thread is in the host's namespace.
-func (r *Router) passFirewalld(ctx context.Context) {
+// passFirewalld lets the packets of containers pass firewalld. Avoid can run meanwhile, because firewalld answers only when its
+// reload has ended. It fails only if it cannot enter the host's namespace.
+func (r *Router) passFirewalld(ctx context.Context) error {
 	k := &r.firewalld
-	err := k.Pass(ctx)
-	if err == nil && !k.upgraded { // only now do containers work without these rules
-		err = routerException.RemoveFromFirewalld()
-		k.upgraded = err == nil
-	}
+	k.Beside = r.beside
+	return netns.Do(r.cfg.HostNamespace, func() error {
+		err := k.Pass(ctx)
+		if err == nil && !k.upgraded { // only now do containers work without these rules
+			err = routerException.RemoveFromFirewalld()
+			k.upgraded = err == nil
+		}
+		r.logFirewalld(ctx, err)
+		return nil
+	})
+}
+
+// logFirewalld logs each failure once. The next comparison tries again.
+func (r *Router) logFirewalld(ctx context.Context, err error) {
+	k := &r.firewalld
 	if err == nil {
 		k.logged = ""
 	} else if err.Error() != k.logged && ctx.Err() == nil {

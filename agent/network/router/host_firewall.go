@@ -46,10 +46,5 @@ func (r *Router) PassOtherFirewalls(ctx context.Context) error {
 		_, err := routerException.AcceptForwarded()
 		return err
 	})
-	return errors.Join(err, r.beside(func() error { // firewalld answers only when its reload has ended
-		return netns.Do(r.cfg.HostNamespace, func() error {
-			r.passFirewalld(ctx)
-			return nil
-		})
-	}))
+	return errors.Join(err, r.passFirewalld(ctx))
 }

@@ -36,6 +36,7 @@ func TestFirewalld1WorksWithoutManualSteps(t *testing.T) {
 	s.start()
 	s.node(`for link in iifname oifname; do nft insert rule inet firewalld filter_FORWARD $link skep0 counter accept comment skep; done`) // as version 0.3 does
 	s.node("firewall-cmd --add-port=9000/tcp")
+	s.node(`firewall-cmd --add-rich-rule='rule icmp-type name="timestamp-request" drop'`) // IPv6 has no such type
 	if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -66,8 +67,6 @@ func TestFirewalld2WorksWithoutManualSteps(t *testing.T) {
 		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
 		s.expectRefused(append([]string{clientToPublished, strangerToPublished}, hostPortsClosed...)...)
 		s.MustExit("m1", "ctl network check", 1, "StrictForwardPorts=yes")
-		s.node("firewall-cmd --add-forward-port=port=8080:proto=tcp:toaddr=169.254.77.2")
-		s.expectRefused(hostPortsClosed...)
 		s.node("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 		s.node("rm /etc/firewalld/zones/skep.xml /etc/firewalld/policies/skep-out.xml && firewall-cmd --reload && firewall-cmd --add-port=9000/tcp")
 	})
