@@ -145,6 +145,7 @@ type Agent struct {
 	wireguardKeys [2][]byte
 	networkFault  string                 // see SetNetworkFault
 	hostProblems  []*modelv1.HostProblem // see SetHostProblems
+	inputFirewall string                 // see SetInputFirewall
 	address       string                 // see SetAddress
 	keptPorts     []string               // see SetKeptPorts
 	subnets, held []string               // see SetFloating

@@ -72,6 +72,15 @@ func (a *Agent) SetHostProblems(problems []*modelv1.HostProblem) {
 	wait.Notify(a.changed)
 }
 
+// SetInputFirewall sends the managers the name of the firewall that refuses connections to this host by default, or "".
+// SetInputFirewall never blocks.
+func (a *Agent) SetInputFirewall(name string) {
+	a.mu.Lock()
+	a.inputFirewall = name
+	a.mu.Unlock()
+	wait.Notify(a.changed)
+}
+
 // SetPromotionFault sends the managers the reason why this node has failed to become one of them, if the reason has
 // changed. An empty reason means that it has not failed, as at the start. SetPromotionFault never blocks.
 func (a *Agent) SetPromotionFault(reason string) {
@@ -107,7 +116,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
-	d.HostProblems = a.hostProblems
+	d.HostProblems, d.InputFirewall = a.hostProblems, a.inputFirewall
 	d.Address, d.Subnets, d.FloatingAddresses = a.address, a.subnets, a.held
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()

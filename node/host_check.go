@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"net"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -10,11 +12,12 @@ import (
 	"github.com/skep-project/skep/agent/hostcheck"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
-// hostCheckWait limits how long init and join wait for the checks of the host, which begin with the membership. A result that comes
-// later appears only among the faults of the node.
-const hostCheckWait = time.Second
+// hostCheckWait limits how long init and join wait for the checks of the host, which begin with the membership. A check that takes
+// longer gets a warning.
+const hostCheckWait = 10 * time.Second
 
 // hostSettings returns the settings of this daemon that the checks of the host need.
 func (n *Node) hostSettings() hostcheck.Host {
@@ -25,6 +28,33 @@ func (n *Node) hostSettings() hostcheck.Host {
 func (mem *member) reportHost(found hostcheck.Findings) {
 	mem.agent.SetNetworkFault(found.NetworkFault)
 	mem.agent.SetHostProblems(found.Problems)
+	mem.agent.SetInputFirewall(found.InputFirewall)
+}
+
+// onNetworks passes the network state from the managers to the networks, and the port of its data path to the checks of the host.
+func (mem *member) onNetworks(state *dispatchv1.NetworkState, index uint64) {
+	mem.network.SetState(state, index)
+	mem.host.SetDataPort(uint16(state.GetDataPath().GetPort()))
+}
+
+// swarmSettings adds to hostSettings what the node knows about its place in the swarm.
+func (mem *member) swarmSettings() hostcheck.Host {
+	mem.mu.Lock()
+	at, m := endpoint{listen: mem.me.Settings.Listen, advertise: mem.me.Settings.Advertise}, mem.manager
+	mem.mu.Unlock()
+	h := mem.node.hostSettings()
+	h.InSwarm, h.Address = true, at.ipv4()
+	if m == nil {
+		return h // a worker receives the port of the data path only with its first task
+	}
+	_, port, _ := net.SplitHostPort(at.listen) // without a valid port, the checks leave it out
+	if number, err := strconv.ParseUint(port, 10, 16); err == nil {
+		h.ManagerPort = uint16(number)
+	}
+	if spec := m.ClusterSpec(); spec != nil {
+		h.DataPort = uint16(clusterspec.DataPathPort(spec.GetNetworks()))
+	}
+	return h
 }
 
 // warnOfHost adds the problems of this host to the answer of a call, as warnings. The daemon runs the checks, because the ctl that
@@ -34,14 +64,10 @@ func (mem *member) warnOfHost(ctx context.Context) {
 		return
 	}
 	mem.warnOfKernel(ctx)
-	settings := mem.node.hostSettings()
-	if m := mem.snapshot().manager; m != nil && m.ClusterSpec() != nil { // a worker receives the port only with its first task
-		settings.DataPort = uint16(clusterspec.DataPathPort(m.ClusterSpec().GetNetworks()))
-	}
 	waiting, stop := context.WithTimeout(ctx, hostCheckWait)
 	defer stop()
 	var warnings []string
-	for _, problem := range mem.host.Problems(waiting, settings) {
+	for _, problem := range mem.host.Problems(waiting, mem.swarmSettings()) {
 		warnings = append(warnings, problem.Warning())
 	}
 	_ = grpc.SetHeader(ctx, metadata.MD{rpc.WarningHeader: warnings}) // the node is a member also without the warnings

@@ -73,10 +73,12 @@ func checkFapolicyd(_ context.Context, h Host) hostreport.Result {
 		rules = append(rules, shell.Quote("allow perm=any all : "+object))
 	}
 	command := fmt.Sprintf(`printf '%%s\n' %s >%s && fagenrules --load`, strings.Join(rules, " "), fapolicydRules)
+	// This is only a limit, because trusted files or wider rules can allow the same. checkRuntime reports a runtime that does not start.
+	refused := "the programs in images"
 	if selfContained {
-		return broken("fapolicyd refuses programs that are not from a package, such as the container runtime in "+h.StateDir+"; add rules for Skep, or install its rpm", command)
+		refused = "the container runtime in " + h.StateDir + " and " + refused
 	}
-	return limited("rules of fapolicyd", "fapolicyd has no rules for the directories of Skep, and can refuse the programs in images", command)
+	return limited("rules of fapolicyd", "fapolicyd has no rules for the directories of Skep, and can refuse "+refused, command)
 }
 
 // fapolicydAllows reports whether an active rule allows an object such as "dir=/var/lib/skep/".

@@ -14,8 +14,10 @@ package hostcheck
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -35,6 +37,13 @@ type Host struct {
 	FIPS bool
 	// UsernsIDs are the ids for containers with user namespaces. Zero means userns.DefaultPool.
 	UsernsIDs userns.Pool
+
+	// InSwarm is true if a daemon has filled in the three fields below. Otherwise the checks assume a manager with the default ports.
+	InSwarm bool
+	// Address is the address at which other nodes reach this host. Zero means that it is not known.
+	Address netip.Addr
+	// ManagerPort is the TCP port of the manager. It is zero on a worker.
+	ManagerPort uint16
 	// DataPort is the UDP port of the swarm's data path. Zero means that it is not known.
 	DataPort uint16
 
@@ -46,8 +55,12 @@ type Host struct {
 type check struct {
 	name string
 	// run returns a result without the name.
-	run   func(context.Context, Host) hostreport.Result
+	run func(context.Context, Host) hostreport.Result
+	// list replaces run in a check that can find several problems. With an error, it also returns those that it has found.
+	list  func(context.Context, Host) ([]hostreport.Result, error)
 	scope scope
+	// needsDataPort is true if [Monitor.Run] skips the check while the node does not use a data path. [Monitor.Problems] runs it anyway.
+	needsDataPort bool
 	// anyUser is true if the check also runs without root.
 	anyUser bool
 	// volatile is true if a host that has passed the check can fail it later, without a reboot. A Monitor then keeps repeating it.
@@ -82,32 +95,51 @@ var checks = []check{
 	{name: hostreport.Networks, run: checkNetworks, scope: monitored, anyUser: true, period: time.Minute},
 	{name: hostreport.Encryption, run: checkEncryption},
 	{name: hostreport.ManagerPort, run: checkManagerPort},
-	{name: hostreport.DataPort, run: checkDataPort, scope: atJoin},
+	{name: hostreport.DataPort, run: checkDataPort, scope: monitored, volatile: true, needsDataPort: true},
 	{name: hostreport.VolumePort, run: checkVolumePort, scope: monitored, volatile: true},
+	{name: hostreport.FirewallPorts, list: checkFirewallPorts, scope: atJoin},
+	{name: hostreport.Firewall, list: checkFirewall, scope: monitored, volatile: true},
+	{name: hostreport.Routing, list: checkRouting, scope: monitored, volatile: true},
 }
 
 // Run runs all checks at the same time, and returns their results.
 func Run(ctx context.Context, h Host) []hostreport.Result {
-	results := make([]hostreport.Result, len(checks))
+	results := make([][]hostreport.Result, len(checks))
 	var all sync.WaitGroup
 	for i, c := range checks {
 		all.Go(func() { results[i] = c.try(ctx, h) })
 	}
 	all.Wait()
-	return results
+	return slices.Concat(results...)
 }
 
 // maxReason limits the reason of a result in bytes. An ellipsis replaces the rest.
 const maxReason = 900
 
-// try runs the check and completes its result.
-func (c check) try(ctx context.Context, h Host) hostreport.Result {
-	result := unchecked("it needs root")
-	if c.anyUser || isRoot() {
-		result = c.run(ctx, h)
+// try runs the check and completes its results. It returns at least one.
+func (c check) try(ctx context.Context, h Host) (results []hostreport.Result) {
+	switch {
+	case !c.anyUser && !isRoot():
+		return c.complete(unchecked("it needs root"))
+	case c.list == nil:
+		return c.complete(c.run(ctx, h))
 	}
-	result.Name, result.Reason = c.name, rpc.OneLine(result.Reason, maxReason)
-	return result
+	results, err := c.list(ctx, h)
+	if err != nil {
+		results = append(results, unchecked(err))
+	}
+	if len(results) == 0 {
+		return c.complete(works())
+	}
+	return c.complete(results...)
+}
+
+// complete gives the results the name of the check, and limits their reasons.
+func (c check) complete(results ...hostreport.Result) []hostreport.Result {
+	for i, r := range results {
+		results[i].Name, results[i].Reason = c.name, rpc.OneLine(r.Reason, maxReason)
+	}
+	return results
 }
 
 func isRoot() bool { return os.Geteuid() == 0 }

@@ -1,14 +1,17 @@
 package hostcheck
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/skep-project/skep/agent/network/firewall"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/testenv"
 )
@@ -154,6 +157,49 @@ func TestTheManualDescribesEachCheck(t *testing.T) {
 	for _, c := range checks {
 		if !strings.Contains(string(page), "\n| `"+c.name+"` |") {
 			t.Errorf("the table of checks has no row for %s", c.name)
+		}
+	}
+}
+
+func TestATakenDefaultDataPortDoesNotWorkUnlessTheRouterHasAnother(t *testing.T) {
+	h := hostWith(t, "/proc/net/udp=  sl  local_address rem_address\n  7: 00000000:12B5 00000000:0000 07\n 12: 00000000:CA6C 00000000:0000 07")
+	noRouter := func(uint16) bool { return false }
+	wantResult(t, h.dataPortResult("taken", noRouter), "does not work")
+	if r := h.dataPortResult("taken", func(port uint16) bool { return port == 4789 }); r != works() {
+		t.Errorf("a router at port 4789: got %+v, want no problem", r)
+	}
+	h.InSwarm = true
+	wantResult(t, h.dataPortResult("taken", noRouter), "works without the default port")
+	h.DataPort = 4000
+	wantResult(t, h.dataPortResult("taken", noRouter), "does not work")
+}
+
+func TestOnlyAFirewallThatBlocksContainersDoesNotWork(t *testing.T) {
+	results := firewallResults([]firewall.Problem{{Kind: firewall.ClosedPorts}, {Kind: firewall.ContainersBlocked}, {Kind: firewall.RuleDoesNotHold}})
+	for i, want := range []string{"works without connections", "does not work", "works without a rule"} {
+		wantResult(t, results[i], want)
+	}
+}
+
+func TestAWorkerDoesNotNeedTheManagerPort(t *testing.T) {
+	for want, h := range map[string]Host{
+		"[2377/tcp 51820/udp 7946/tcp]": {},
+		"[51820/udp 7946/tcp]":          {InSwarm: true},
+		"[3000/tcp 4789/udp 7946/tcp]":  {InSwarm: true, ManagerPort: 3000, DataPort: 4789},
+	} {
+		if got := fmt.Sprint(h.swarmPorts()); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestOnlyAMissingModuleGetsTheCommandThatLoadsModules(t *testing.T) {
+	for err, want := range map[error]bool{
+		syscall.EOPNOTSUPP: true, errors.New("nft: Error: Could not process rule: No such file or directory"): true,
+		syscall.EPERM: false, errors.New("nft has crashed"): false, errors.New("nft: Error: syntax error"): false,
+	} {
+		if got := moduleCommand(err); (got != "") != want {
+			t.Errorf("%v: got %q, want a command: %t", err, got, want)
 		}
 	}
 }

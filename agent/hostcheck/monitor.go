@@ -6,8 +6,10 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/skep-project/skep/agent/network/firewall"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -22,6 +24,8 @@ type Findings struct {
 	// description, which older managers understand, and so is not among the problems.
 	NetworkFault string
 	Problems     []*modelv1.HostProblem
+	// InputFirewall names the firewall that refuses connections to the host by default, or is "".
+	InputFirewall string
 }
 
 // A Monitor runs the checks for a daemon. Its methods are safe for concurrent use.
@@ -32,23 +36,32 @@ type Monitor struct {
 	log      *slog.Logger
 	// tried has a channel for each check. Run closes it when the check has its first result.
 	tried []chan struct{}
+	// denyingInput is firewall.DenyingInput, except in tests.
+	denyingInput func(context.Context) (string, error)
+	dataPort     atomic.Uint32 // see SetDataPort
 
-	mu      sync.Mutex          // guards results, and orders the calls of onChange
-	results []hostreport.Result // of each check; zero while the host has always passed it
+	mu            sync.Mutex            // guards the fields below, and orders the calls of onChange
+	results       [][]hostreport.Result // of each check; nil while the host has always passed it
+	inputFirewall string
 }
 
 // NewMonitor returns a monitor that calls onChange whenever a check gets another result. onChange must not block.
 func NewMonitor(h Host, onChange func(Findings), log *slog.Logger) *Monitor {
-	return newMonitor(h, checks, onChange, log)
+	m := newMonitor(h, checks, onChange, log)
+	m.denyingInput = firewall.DenyingInput
+	return m
 }
 
 func newMonitor(h Host, list []check, onChange func(Findings), log *slog.Logger) *Monitor {
-	m := &Monitor{host: h, checks: list, onChange: onChange, log: log, results: make([]hostreport.Result, len(list))}
+	m := &Monitor{host: h, checks: list, onChange: onChange, log: log, results: make([][]hostreport.Result, len(list))}
 	for range list {
 		m.tried = append(m.tried, make(chan struct{}))
 	}
 	return m
 }
+
+// SetDataPort sets the UDP port that the node uses for the data path, or 0 if it has none. The checks use the port from their next run.
+func (m *Monitor) SetDataPort(port uint16) { m.dataPort.Store(uint32(port)) }
 
 // Run runs each monitored check now. It repeats the checks that the host does not pass, and the volatile ones, until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
@@ -58,48 +71,75 @@ func (m *Monitor) Run(ctx context.Context) {
 			all.Go(func() { m.repeat(ctx, i) })
 		}
 	}
+	if m.denyingInput != nil {
+		all.Go(func() { m.watchInputFirewall(ctx) })
+	}
 	all.Wait()
 }
 
 func (m *Monitor) repeat(ctx context.Context, i int) {
-	c, last := m.checks[i], works()
-	last.Name = c.name
+	c := m.checks[i]
+	passed := c.complete(works())
+	last := passed
 	markTried := sync.OnceFunc(func() { close(m.tried[i]) })
+	defer markTried()
 	for {
-		result := c.try(ctx, m.host)
-		if ctx.Err() != nil {
-			return // the result can be that of the interruption
+		h, results := m.host, passed
+		if h.DataPort = uint16(m.dataPort.Load()); h.DataPort != 0 || !c.needsDataPort {
+			results = c.try(ctx, h)
 		}
-		if result != last {
-			m.logChange(ctx, last, result)
-			m.store(i, result)
-			last = result
+		if ctx.Err() != nil {
+			return // the results can be those of the interruption
+		}
+		if !slices.Equal(results, last) {
+			m.logChange(ctx, last, results)
+			m.update(func() { m.results[i] = results })
+			last = results
 		}
 		markTried()
-		if settled := result.Status == hostreport.Works && !c.volatile; settled || !wait.Sleep(ctx, cmp.Or(c.period, Period)) {
+		if settled := slices.Equal(results, passed) && !c.volatile; settled || !wait.Sleep(ctx, cmp.Or(c.period, Period)) {
 			return
 		}
 	}
 }
 
-func (m *Monitor) logChange(ctx context.Context, from, to hostreport.Result) {
-	switch name := slog.String("check", to.Name); {
-	case to.IsProblem():
-		m.log.LogAttrs(ctx, slog.LevelWarn, "this host does not pass a check", name, slog.String("result", to.Text()), slog.String("fix", to.Command))
-	case to.Status == hostreport.Unchecked:
-		m.log.LogAttrs(ctx, slog.LevelDebug, "a check of this host did not run", name, slog.String("reason", to.Reason))
-	case from.IsProblem():
-		m.log.LogAttrs(ctx, slog.LevelInfo, "this host passes a check now", name)
+// watchInputFirewall reads the firewall of the host once in each Period. If it cannot, it keeps the last result.
+func (m *Monitor) watchInputFirewall(ctx context.Context) {
+	for last := ""; ; {
+		switch name, err := m.denyingInput(ctx); {
+		case err != nil:
+			m.log.LogAttrs(ctx, slog.LevelDebug, "cannot read the input rules of this host", slog.Any("err", err))
+		case name != last:
+			m.update(func() { m.inputFirewall = name })
+			last = name
+		}
+		if !wait.Sleep(ctx, Period) {
+			return
+		}
 	}
 }
 
-// store replaces the result of a check, and reports the findings.
-func (m *Monitor) store(i int, result hostreport.Result) {
+func (m *Monitor) logChange(ctx context.Context, from, to []hostreport.Result) {
+	for _, r := range to {
+		switch name := slog.String("check", r.Name); {
+		case slices.Contains(from, r):
+		case r.IsProblem():
+			m.log.LogAttrs(ctx, slog.LevelWarn, "this host does not pass a check", name, slog.String("result", r.Text()), slog.String("fix", r.Command))
+		case r.Status == hostreport.Unchecked:
+			m.log.LogAttrs(ctx, slog.LevelDebug, "a check of this host did not run", name, slog.String("reason", r.Reason))
+		case slices.ContainsFunc(from, hostreport.Result.IsProblem):
+			m.log.LogAttrs(ctx, slog.LevelInfo, "this host passes a check now", name)
+		}
+	}
+}
+
+// update calls change under the lock, and reports the findings.
+func (m *Monitor) update(change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.results[i] = result
-	var found Findings
-	for _, r := range m.results {
+	change()
+	found := Findings{InputFirewall: m.inputFirewall}
+	for _, r := range slices.Concat(m.results...) {
 		switch {
 		case r.Name == hostreport.Networks:
 			found.NetworkFault = r.Reason // a daemon that may not try networks cannot create them either
@@ -111,27 +151,37 @@ func (m *Monitor) store(i int, result hostreport.Result) {
 }
 
 // Problems returns the problems that an operator should see when the host enters a swarm. h has the settings of that swarm, as far
-// as they are known. Problems waits for the first results of Run, and leaves out those that are missing when ctx ends.
+// as they are known. Problems waits for the first results of Run. It also returns each check that has not finished when ctx ends.
 func (m *Monitor) Problems(ctx context.Context, h Host) []hostreport.Result {
-	fresh := map[int]hostreport.Result{}
+	problems := make([][]hostreport.Result, len(m.checks))
+	var all sync.WaitGroup
 	for i, c := range m.checks {
-		if c.scope == atJoin {
-			fresh[i] = c.try(ctx, h)
+		if c.scope == inCommands {
+			continue
 		}
-	}
-	for i, c := range m.checks {
-		if c.scope == monitored {
-			select {
-			case <-m.tried[i]:
-			case <-ctx.Done():
+		all.Go(func() {
+			results, finished := m.resultsAtJoin(ctx, i, h)
+			if problems[i] = hostreport.Problems(results); !finished {
+				problems[i] = c.complete(unchecked(`it has not finished in time; run "ctl host check" on the host`))
 			}
-		}
+		})
+	}
+	all.Wait()
+	return slices.Concat(problems...)
+}
+
+// resultsAtJoin runs a check that depends on the swarm or that Run leaves out. For another check, it waits for the results of Run.
+func (m *Monitor) resultsAtJoin(ctx context.Context, i int, h Host) (results []hostreport.Result, finished bool) {
+	if c := m.checks[i]; c.scope == atJoin || c.needsDataPort {
+		results = c.try(ctx, h)
+		return results, ctx.Err() == nil
+	}
+	select {
+	case <-m.tried[i]:
+	case <-ctx.Done():
+		return nil, false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	results := slices.Clone(m.results)
-	for i, r := range fresh {
-		results[i] = r
-	}
-	return hostreport.Problems(results)
+	return m.results[i], true
 }

@@ -2,6 +2,7 @@ package hostcheck
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -70,7 +71,7 @@ func TestANetworkFaultIsNotAlsoAProblemAndIsRetriedEachMinute(t *testing.T) {
 	})
 }
 
-func TestAJoinGetsTheProblemsThatAreKnownInTime(t *testing.T) {
+func TestAJoinGetsTheProblemsAndTheChecksThatHaveNotFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		after := func(name string, s scope, d time.Duration) check {
 			return check{name: name, scope: s, anyUser: true, run: func(ctx context.Context, _ Host) hostreport.Result {
@@ -94,12 +95,66 @@ func TestAJoinGetsTheProblemsThatAreKnownInTime(t *testing.T) {
 		defer end()
 		var got []string
 		for _, p := range m.Problems(waiting, Host{}) {
-			got = append(got, p.Name)
+			got = append(got, p.Name+"="+string(p.Status))
 		}
 		stop()
 		synctest.Wait()
-		if !slices.Equal(got, []string{"slow", "joining"}) || !slices.Equal(stored, []string{"slow"}) {
-			t.Errorf("the join got %q and the description %q, want slow and joining, and only slow", got, stored)
+		if !slices.Equal(got, []string{"hangs=unchecked", "slow=broken", "joining=broken"}) || !slices.Equal(stored, []string{"slow"}) {
+			t.Errorf("the join got %q and the description %q, want hangs unchecked, slow and joining broken, and only slow", got, stored)
+		}
+	})
+}
+
+func TestEachProblemOfACheckIsReportedAlsoAfterAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := check{name: hostreport.Routing, scope: monitored, anyUser: true, list: func(context.Context, Host) ([]hostreport.Result, error) {
+			return []hostreport.Result{broken("a", "fix a"), broken("b", "fix b")}, errors.New("no netlink")
+		}}
+		want := []string{`0s network="" routing broken=true "does not work: a" "fix a" routing broken=true "does not work: b" "fix b"`}
+		if got := monitor(t, c); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		wantResult(t, c.try(t.Context(), Host{})[2], "not checked: no netlink")
+	})
+}
+
+func TestTheDataPortBecomesAProblemOfTheNodeOnlyWhenTheNodeUsesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := checks[slices.IndexFunc(checks, func(c check) bool { return c.name == hostreport.DataPort })]
+		c.anyUser, c.run = true, func(_ context.Context, h Host) hostreport.Result { return broken(fmt.Sprint(h.DataPort), "") }
+		var stored []string
+		m := newMonitor(Host{}, []check{c}, func(f Findings) { stored = append(stored, f.Problems[0].GetMessage()) }, slog.New(slog.DiscardHandler))
+		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+		defer stop()
+		time.AfterFunc(time.Minute, func() {
+			wantResult(t, m.Problems(ctx, Host{DataPort: 4000})[0], "does not work: 4000")
+			m.SetDataPort(4789)
+		})
+		if m.Run(ctx); !slices.Equal(stored, []string{"does not work: 4789"}) {
+			t.Errorf("got %q, want only the problem of port 4789", stored)
+		}
+	})
+}
+
+func TestTheInputFirewallIsReadEveryFiveMinutesAndKeptAfterAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start, runs := time.Now(), 0
+		var got []string
+		m := newMonitor(Host{}, nil, func(f Findings) { got = append(got, fmt.Sprint(time.Since(start), "=", f.InputFirewall)) }, slog.New(slog.DiscardHandler))
+		m.denyingInput = func(context.Context) (string, error) {
+			switch runs++; runs {
+			case 1, 3:
+				return "ufw", nil
+			case 2:
+				return "", errors.New("nft did not finish")
+			}
+			return "", nil
+		}
+		ctx, stop := context.WithTimeout(t.Context(), time.Hour-time.Second)
+		defer stop()
+		m.Run(ctx)
+		if want := []string{"0s=ufw", "15m0s="}; !slices.Equal(got, want) || runs != 12 {
+			t.Errorf("got %q after %d runs, want %q after 12", got, runs, want)
 		}
 	})
 }

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -28,13 +30,38 @@ func checkManagerPort(_ context.Context, h Host) hostreport.Result {
 }
 
 func checkDataPort(_ context.Context, h Host) hostreport.Result {
-	const remedy = `stop it, or choose another port for all hosts with --data-path-port of "ctl swarm init" or "ctl swarm update"`
 	return h.checkPort("udp", cmp.Or(h.DataPort, overlay.WireGuardPort), func(taken string) hostreport.Result {
-		if h.DataPort == 0 {
-			return limited("the default port of networks", taken+", so containers reach other nodes only if the swarm has another port; "+remedy, "")
-		}
-		return broken(taken+", so containers do not reach other nodes; "+remedy, "")
+		return h.dataPortResult(taken, router.New(router.Config{RunDir: h.RunDir}).HasKernelPort)
 	})
+}
+
+// dataPortResult returns the result for a host on which another program has the port of the data path, or the default port if that
+// of the swarm is not known. routerHas reports whether the router of this host has a UDP port.
+func (h Host) dataPortResult(taken string, routerHas func(port uint16) bool) hostreport.Result {
+	const remedy = `stop it, or choose another port for all hosts with --data-path-port of "ctl swarm init" or "ctl swarm update"`
+	unlessOtherPort := taken + ", so containers reach other nodes only if the swarm has another port; " + remedy
+	switch {
+	case h.DataPort != 0:
+		return broken(taken+", so containers do not reach other nodes; "+remedy, "")
+	case slices.ContainsFunc(h.udpPorts(), routerHas):
+		return works()
+	case h.InSwarm: // the daemon repeats the check when it knows the port
+		return limited("the default port of networks", unlessOtherPort, "")
+	}
+	return broken(unlessOtherPort, "")
+}
+
+// unconnectedSocket matches the local port of a socket without a peer in /proc/net/udp or /proc/net/udp6.
+var unconnectedSocket = regexp.MustCompile(`(?m)^ *\d+: [0-9A-F]+:([0-9A-F]{4}) 0+:0000 `)
+
+// udpPorts returns the UDP ports on which the host listens.
+func (h Host) udpPorts() (ports []uint16) {
+	for _, match := range unconnectedSocket.FindAllStringSubmatch(h.read("/proc/net/udp")+"\n"+h.read("/proc/net/udp6"), -1) {
+		port, _ := strconv.ParseUint(match[1], 16, 16) // the pattern allows only valid numbers
+		ports = append(ports, uint16(port))
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
 }
 
 func checkVolumePort(_ context.Context, h Host) hostreport.Result {

@@ -3,8 +3,11 @@ package machine
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/rpc"
@@ -17,12 +20,20 @@ const maxWarning = 2000
 // check runs "ctl host check" on the host and keeps the problems. A problem is not an error, because such a host may still join.
 // An older ctl does not have the command, and reports no problems.
 func (h *host) check(ctx context.Context) error {
-	out, err := h.shell.run(ctx, h.program()+" host check --format json || true", nil)
-	var report hostreport.Report
-	if json.Unmarshal([]byte(out), &report) == nil {
-		h.problems = hostreport.Problems(report.Checks)
-	}
+	// A panic has the same exit code as an unknown command, so the script asks for the help to tell them apart.
+	const script = `%[1]s host check --format json || { code=$?; usage=0; %[1]s host check --help >/dev/null 2>&1 || usage=$?; [ $usage = %[2]d ] || echo "exit code $code"; }`
+	out, err := h.shell.run(ctx, fmt.Sprintf(script, h.program(), iostreams.ExitUsage), nil)
+	h.problems = problemsIn(out)
 	return err
+}
+
+// problemsIn returns the problems in the output of check. Output that does not begin with a report is a problem itself.
+func problemsIn(out string) []hostreport.Result {
+	var report hostreport.Report
+	if out = strings.TrimSpace(out); out == "" || json.NewDecoder(strings.NewReader(out)).Decode(&report) == nil {
+		return hostreport.Problems(report.Checks)
+	}
+	return []hostreport.Result{{Name: "command", Status: hostreport.Unchecked, Reason: "it has not printed a report: " + out}}
 }
 
 // hasProblem reports whether the host has not passed the check with the name.

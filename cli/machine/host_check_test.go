@@ -35,7 +35,9 @@ func TestAddAcceptsAHostAndPrintsTheProblemsThatMatterInItsSwarm(t *testing.T) {
 	}{
 		{reportWithProblems, networksWarning + portWarning, nil},
 		{reportWithProblems, networksWarning, &modelv1.NetworkSettings{DataPathPort: 4000}},
+		{reportWithProblems + "\nexit code 1\n", networksWarning + portWarning, nil},
 		{"", "", nil}, // an older ctl
+		{"exit code 2\n", "ctl: warning: b: host check command: not checked: it has not printed a report: exit code 2\n", nil},
 	} {
 		inWorld(t, "m1 b", func(w *world) {
 			w.hosts["b"].report, w.networks = tt.report, tt.networks

@@ -69,7 +69,7 @@ var unfuzzed = map[string]string{
 	"cli/node":                           "displays certificates from a manager, and makes no decision with them",
 	"internal/clusterspec":               "passes the value of a flag to time.ParseDuration, and the managers check the result",
 	"cli/lab/hosts":                      "reads files of the kernel, and the messages between the owner of a lab and its own inits",
-	"internal/nftversion":                "reads three numbers from the output of nft, for a warning",
+	"agent/hostcheck":                    "reads the numbers of ports from the socket tables of the kernel",
 	"manager/allocate":                   "reads subnets from the cluster state, which manager/control has checked",
 }
 

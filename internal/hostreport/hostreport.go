@@ -24,6 +24,9 @@ const (
 	ManagerPort    = "manager-port"
 	DataPort       = "data-port"
 	VolumePort     = "volume-port"
+	FirewallPorts  = "firewall-ports"
+	Firewall       = "firewall"
+	Routing        = "routing"
 )
 
 // A Status says how well Skep works on a host, as far as one check can tell.
@@ -39,7 +42,7 @@ const (
 	Unchecked Status = "unchecked"
 )
 
-// A Result is the outcome of one check.
+// A Result is the outcome of one check. A check that finds several problems has a result for each.
 type Result struct {
 	Name   string
 	Status Status

@@ -164,6 +164,7 @@ END`
 			s.node(tt.on)
 			s.expectRefused(hostPortsClosed...)
 			s.node(tt.block)
+			s.node("ctl host check", "works without connections from other nodes: "+tt.program+" does not let other machines connect to 2377/tcp, 51820/udp")
 			s.fixProblems("denying: "+tt.program, tt.program+" does not let other machines connect to 2377/tcp, 51820/udp")
 			s.expectRefused(append([]string{strangerToPublished, containerToStranger}, hostPortsClosed...)...)
 			s.node(tt.off)

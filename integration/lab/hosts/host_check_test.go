@@ -23,8 +23,12 @@ const (
 
 func wantCheckedProblems(s *fixture.Stage, host, want string) {
 	s.Helper()
-	if got := strings.TrimSpace(s.Must(host, listCheckedProblems)); got != want {
-		s.Errorf("%s: got the problems %q, want %q:\n%s", host, got, want, s.Must(host, "ctl host check"))
+	code := 0
+	if strings.Contains(want, "=broken") {
+		code = 1
+	}
+	if got := strings.TrimSpace(s.MustExit(host, listCheckedProblems, code)); got != want {
+		s.Errorf("%s: got the problems %q, want %q:\n%s", host, got, want, s.Run(host, "ctl host check").Stdout)
 	}
 }
 
@@ -47,7 +51,7 @@ func TestTheProblemsOfAHostAreKnownBeforeItsFirstTask(t *testing.T) {
 	s.MustExit("m1", "cp $(command -v ctl) /tmp/ && chmod 755 /tmp/ctl && setpriv --reuid 1000 --regid 1000 --clear-groups /tmp/ctl host check", 1,
 		"containers       not checked: it needs root", "networks         not checked", "run the command with sudo")
 	s.Must("pi", hideMemoryCgroup+" && ip link add vpn up type vxlan id 7 dstport 51820 && busybox httpd -p 7946")
-	wantCheckedProblems(s, "pi", "memory-limits=limited data-port=limited volume-port=limited")
+	wantCheckedProblems(s, "pi", "memory-limits=limited data-port=broken volume-port=limited")
 
 	// The swarm does not encrypt, so that the kernel has the port of the data path on every machine.
 	for _, h := range s.Hosts {

@@ -107,6 +107,7 @@ func TestPortsAnswerBesideTheRoutingRulesOfTheHost(t *testing.T) {
 			s.Fatal(err)
 		}
 		s.MustExit("m1", "ctl network check", 1, strings.Join(strings.Split(strings.TrimSpace(fix), "\n"), " && "))
+		s.MustExit("m1", "ctl host check", 1, "does not work: processes of this host cannot connect to its published ports")
 		s.Must("m1", fix)
 		s.Must("m1", routedRequest("127.0.0.1:8080"), "web")
 		s.container(s.first+":9000", "m1")
