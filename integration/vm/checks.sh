@@ -11,6 +11,7 @@ must() { # must WHAT COMMAND: the command succeeds on the machine
 	local status=0
 	vm "$2" >check.log 2>&1 || status=$?
 	out=$(<check.log); rm check.log
+	./machine.sh no-panic || exit 99
 	if [ $status = 0 ]; then echo "ok      $1"; else faults=$((faults + 1)); echo "NOT OK  $1"; echo "$out" | tail -n 4 | cut -c1-160 | sed 's/^/          /'; fi
 }
 until_vm() { must "$1" "for i in \$(seq ${3:-100}); do if $2; then exit 0; fi; sleep 0.3; done; exit 1"; }
@@ -20,6 +21,7 @@ start_new() { # start_new N…: machines with new disks
 	for n in "$@"; do ./machine.sh wait "$n" || return; done
 }
 finish() { # finish: report and exit with the number of failed checks, at most 99
+	./machine.sh no-panic || exit 99
 	echo "--      $faults faults, $SECONDS s"
 	exit $((faults > 99 ? 99 : faults))
 }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# exclusive.sh N tests an exclusive service on the new machine N. test.sh includes this file, and uses its own machine and
+# exclusive.sh N tests an exclusive service on the new machine N. package.sh includes this file, and uses its own machine and
 # swarm. It prints "ok" or "NOT OK" for each check, and exits with the number of failed checks (at most 99).
 # "machine.sh net up" must have run.
 if [ "$0" = "${BASH_SOURCE[0]}" ]; then

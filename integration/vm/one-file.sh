@@ -1,5 +1,5 @@
 #!/bin/bash
-# one-file.sh N tests the life cycle of the one file on the new machine N, as test.sh does for the package.
+# one-file.sh N tests the life cycle of the one file on the new machine N, as package.sh does for the package.
 cd "$(dirname "$(realpath "$0")")"; n=${1:-3}
 . ./checks.sh
 container='pgrep -fx "sleep infinity"' daemon='systemctl show -P MainPID skep'

@@ -1,5 +1,5 @@
 #!/bin/bash
-# test.sh includes this file. It kills and stops the daemon while the snapshot of a volume has frozen a container.
+# package.sh includes this file. It kills and stops the daemon while the snapshot of a volume has frozen a container.
 # The last pass over a tmpfs reads all files again, so the pause is long enough to be seen.
 snapshot_data=/var/lib/skep/volumes/db/_data
 snapshot_shell='writer=$(pgrep -fx "sleep 2345678") && group=/sys/fs/cgroup$(cut -d: -f3 /proc/$writer/cgroup) || exit 1

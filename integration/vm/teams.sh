@@ -1,5 +1,5 @@
 #!/bin/bash
-# teams.sh is a part of test.sh. It checks the limits of teams with cgroup v2.
+# teams.sh is a part of package.sh. It checks the limits of teams with cgroup v2.
 teams=/sys/fs/cgroup/skep/teams
 T=180 must 'a team runs two tasks' 'ctl team create --constraint node.role==manager red &&
 	ctl service create -q --name red_app --replicas 2 --limit-memory 32M --limit-pids 4 --stop-grace-period 1s --mount type=tmpfs,target=/scratch alpine sleep 30000'

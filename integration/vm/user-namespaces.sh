@@ -1,5 +1,5 @@
 #!/bin/bash
-# user-namespaces.sh is a part of test.sh. Unlike a lab, the machine has cgroup v2, AppArmor, and the capability with which
+# user-namespaces.sh is a part of package.sh. Unlike a lab, the machine has cgroup v2, AppArmor, and the capability with which
 # another user than root creates the namespaces.
 process='$(pgrep -fx "sleep 20000")'
 T=180 must 'a service gets a user namespace' "ctl service create -q --name private --userns private --network shop --limit-memory 64M --stop-grace-period 1s \

@@ -9,18 +9,21 @@ deb-lint: deb ## check the newest package with lintian
 	@tools/packages.sh lintian=lintian
 	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
 
-# DEBIAN lists the releases that "make vm-test" boots.
-DEBIAN ?= bookworm trixie
+# DEBIAN lists the releases that "make vm-test" boots. Each part is a script in integration/vm, and starts its own new machines.
+DEBIAN   ?= bookworm trixie
+VM_PARTS := package one-file programs network csi-nfs
 
-vm-test: as-root $(DEBIAN:%=vm-test-%) ## the Debian package and the self-contained binary on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard; without KVM about 40 minutes for each release in DEBIAN (as root; not part of CI)
+vm-test: as-root ## the Debian package and the self-contained binary on virtual machines of each release in DEBIAN; vm-test-NAME runs one part (as root; not part of CI)
+	@$(MAKE) --keep-going $(VM_PARTS:%=vm-test-%)
 
-vm-test-%: VM = $(CACHE)/vm-$*
-vm-test-%: lab-packages deb one-file
+$(VM_PARTS:%=vm-test-%): vm-test-%: as-root $(DEBIAN:%=vm-image-%)
+	@failed=0; for release in $(DEBIAN); do echo "== $* on $$release"; $(CACHE)/vm-$$release/run.sh $* || failed=1; done; exit $$failed
+
+vm-image-%: VM = $(CACHE)/vm-$*
+vm-image-%: lab-packages deb one-file
 	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh=openssh-client curl=curl
 	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
-	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
-		{ ./test.sh 1 && ./one-file.sh 1 && ./programs.sh 1 && ./network.sh 2 3 && ./csi-nfs.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
 
 # KEY is the SSH key that signs the release, and RELEASE its folder. With PUBLIC_KEY, the files are the same, but have no signature.
 RELEASE ?= bin/release/$(VERSION)

@@ -40,3 +40,36 @@ func TestAVirtualMachineThatDoesNotBootIsNamedAndEnded(t *testing.T) {
 		t.Error("the process of the machine still runs")
 	}
 }
+
+// TestTheChecksOfVirtualMachinesStopAtAPanic runs the functions of "make vm-test" with an "ip" that succeeds in place of ssh.
+func TestTheChecksOfVirtualMachinesStopAtAPanic(t *testing.T) {
+	dir := t.TempDir()
+	files := map[string]string{
+		"ip":          "#!/bin/sh\n",
+		"serial2.log": "Debian GNU/Linux 13 vm2 ttyS0\n",
+		"test.sh": `cd "$(dirname "$0")"; n=1; . ./checks.sh
+			must first true >>results
+			printf 'Oops: int3: 0000 [#1] SMP\r\nRIP: 0010:ip_rcv+0x5\r\nKernel panic - not syncing\r\n' >>serial2.log
+			must second true >>results
+			must third true >>results`,
+	}
+	for _, name := range []string{"machine.sh", "checks.sh"} {
+		script, err := os.ReadFile(root + "/integration/vm/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files[name] = string(script)
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := command(t.Context(), []string{"PATH=" + dir + ":" + os.Getenv("PATH")}, "bash", filepath.Join(dir, "test.sh"))
+	if err == nil || !strings.Contains(err.Error(), "the kernel of vm2 has panicked") || !strings.Contains(err.Error(), "RIP: 0010:ip_rcv") {
+		t.Errorf("got %v, want the machine and the report of its kernel", err)
+	}
+	if results, err := os.ReadFile(filepath.Join(dir, "results")); string(results) != "ok      first\n" {
+		t.Errorf("the results are %q (%v), want only the check before the panic", results, err)
+	}
+}

@@ -1,5 +1,5 @@
 #!/bin/bash
-# test.sh N tests the life cycle of the Debian package on the new machine N: install,
+# package.sh N tests the life cycle of the Debian package on the new machine N: install,
 # swarm, limits, NFS, journal, a stopped shim, secret variables, probes, one-off jobs, exclusive services, user namespaces, teams, snapshots, restart, reboot, upgrade, remove, purge. It prints "ok" or "NOT OK" for
 # each check, and exits with the number of failed checks (at most 99).
 # "machine.sh net up" must have run.
