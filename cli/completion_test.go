@@ -60,7 +60,7 @@ func TestCompletion(t *testing.T) {
 		{"service create --restart-condition on", "words on-failure"},
 		{"service create --update-failure-action ro", "words rollback"},
 		{"service update ping --credential-spec", ""}, // a known flag that is not supported, so not offered
-		{"service create --publish", "words --publish\tpublish a port of the containers on every node: PUBLISHED:TARGET[/udp]; with published=PORT,target=PORT,mode=host only on the nodes of the tasks"},
+		{"service create --publish", "words --publish\tpublish a port of the containers on every node: PUBLISHED:TARGET[/udp]; with published=PORT,target=PORT,mode=host only on the nodes of the tasks; each further from=RANGE admits some clients, and refuses all others"},
 		{"--run-dir ", "dirs"},
 		{"daemon --state-dir ", "dirs"},
 		{"daemon --log-format j", "words json"},
