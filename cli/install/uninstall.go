@@ -179,7 +179,7 @@ func removeInstallation(ctx context.Context, s *iostreams.Streams, prefix instal
 		return err
 	}
 	err = errors.Join(removeFile(prefix.List()), systemctl(ctx, "daemon-reload"))
-	for _, dir := range append(parents, installdir.Usual.Lib(), installdir.Fallback.Lib()) {
+	for _, dir := range append(parents, prefix.Lib()) {
 		_ = os.Remove(dir) // fails if an operator has files there
 	}
 	return err

@@ -11,10 +11,7 @@ package bundle
 import (
 	"archive/zip"
 	"errors"
-	"path/filepath"
 	"regexp"
-
-	"github.com/skep-project/skep/internal/installdir"
 )
 
 // Self is the file of this program, also after an upgrade has replaced it.
@@ -25,12 +22,6 @@ var ErrNone = errors.New("this build of ctl contains no container runtime")
 
 // InstallHint is the hint for [ErrNone]. After "go install", its reader has neither the sources nor the docs.
 const InstallHint = `this ctl is only a client; a host needs a release, or "make install" in a clone: https://github.com/skep-project/skep/blob/main/docs/install.md`
-
-// Parents returns the directories for the runtimes of the node in stateDir. The later ones are for hosts that run no
-// programs from /var.
-func Parents(stateDir string) []string {
-	return []string{filepath.Join(stateDir, "runtime"), installdir.Usual.Lib() + "/runtime", installdir.Fallback.Lib() + "/runtime"}
-}
 
 var (
 	comment = regexp.MustCompile(`^skep-runtime ([0-9a-f]{16})$`)

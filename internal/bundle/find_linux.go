@@ -6,7 +6,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/skep-project/skep/internal/installdir"
 )
+
+// Parents returns the directories for the runtimes of the node in stateDir. The second one belongs to the installation, and is for
+// hosts that run no programs from /var.
+func Parents(stateDir string) []string {
+	return []string{filepath.Join(stateDir, "runtime"), installdir.Find().Lib() + "/runtime"}
+}
 
 // Find returns the absolute path of a program that releases ship with ctl. It takes the one in the one file, which it unpacks into
 // one of parents, or else the one beside this program or in PATH.
