@@ -94,7 +94,7 @@ func (b *bus) callAny(ctx context.Context, object dbus.ObjectPath, method string
 		err = answer.Store(result)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		b.conn.Close()
+		err = errors.Join(err, b.conn.Close())
 	}
 	if err != nil {
 		return fmt.Errorf("firewalld: %s%q: %w", strings.TrimPrefix(method, busName+"."), arguments, err)

@@ -15,7 +15,7 @@ const (
 	// listCheckedProblems prints the checks that the host does not pass, except the one that depends on the kernel of this machine.
 	listCheckedProblems = `ctl host check --format '{{range .Checks}}{{if and (ne .Status "works") (ne .Name "encryption")}}{{.Name}}={{.Status}} {{end}}{{end}}'`
 	// describeCheckedHost prints what a check could change.
-	describeCheckedHost = "ip -o link; ip rule; nft list ruleset; cat /proc/mounts; ls -A /run /tmp /var/lib/skep /run/skep /sys/fs/cgroup/*/"
+	describeCheckedHost = "ip -o link; ip rule; nft list ruleset; cat /proc/mounts; ls -A /run /tmp /var/lib/skep /sys/fs/cgroup/*/"
 	// hideMemoryCgroup makes a host look like one that has booted with cgroup_disable=memory.
 	hideMemoryCgroup = `if [ -e /sys/fs/cgroup/memory ]; then umount -l /sys/fs/cgroup/memory; else
 	sed 's/memory//' /sys/fs/cgroup/cgroup.controllers >/run/controllers && mount --bind /run/controllers /sys/fs/cgroup/cgroup.controllers; fi`
@@ -53,13 +53,13 @@ func TestTheProblemsOfAHostAreKnownBeforeItsFirstTask(t *testing.T) {
 	s.Must("pi", hideMemoryCgroup+" && ip link add vpn up type vxlan id 7 dstport 51820 && busybox httpd -p 7946")
 	wantCheckedProblems(s, "pi", "memory-limits=limited data-port=broken volume-port=limited")
 
-	// The swarm does not encrypt, so that the kernel has the port of the data path on every machine.
-	for _, h := range s.Hosts {
+	for name, h := range s.Hosts {
 		if err := h.StartDaemon(s.Ctx); err != nil {
 			t.Fatal(err)
 		}
+		s.Until(name, "ctl info", "Swarm: inactive")
 	}
-	if out := s.Must("m1", "ctl swarm init --data-path-encryption off --data-path-port 51820 2>&1"); strings.Contains(out, "host check") {
+	if out := s.Must("m1", "ctl swarm init 2>&1"); strings.Contains(out, "host check") {
 		t.Errorf("a host without problems has warnings:\n%s", out)
 	}
 	token := strings.TrimSpace(s.Must("m1", "ctl swarm join-token -q worker"))
@@ -94,6 +94,7 @@ func TestPublishedPortsHaveIPv6OnAHostWithoutTheFileOfProtocols(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	s.Until("m1", "ctl info", "Swarm: inactive")
 	s.Must("m1", "ctl swarm init --advertise-addr "+m1.Address().String())
 	s.Must("m1", "ctl service create -q --no-resolve-image --name web --publish 8080:80 alpine sh -c 'mkdir /www && echo served >/www/page && exec httpd -f -h /www'")
 	for _, address := range []string{m1.Address().String(), "[" + m1.IPv6Address().String() + "]"} {

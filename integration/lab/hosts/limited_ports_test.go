@@ -38,7 +38,7 @@ func TestALimitedPortStaysClosedThroughUpdatesAndRollbacks(t *testing.T) {
 	expect("w1", served)
 	expect("office", refused)
 	for _, port := range ports {
-		s.Must("m1", "ctl exec client wget -T 2 -qO- http://"+port+"/page 2>&1 || true", "Connection refused")
+		s.Must("m1", "ctl exec client timeout 5 wget -Y off -qO- http://"+port+"/page 2>&1 || true", "Connection refused")
 	}
 	s.Must("m1", "ctl explain db", fmt.Sprintf("only %s can connect to ports 5432, 5433", worker))
 	s.Must("w1", "ctl network check")
