@@ -389,12 +389,12 @@ func TestACheckFindsTheRoutesAndRulesOfTheHostThatCutOffContainers(t *testing.T)
 func TestACheckOfAWorkingHostDoesNotConnectToAService(t *testing.T) {
 	u := newTwoUplinks(t)
 	u.stop()
-	outputIn(t, u.c1.kernel, "nft 'table inet count { chain input { type filter hook input priority filter; meta l4proto tcp counter; }; }'")
+	outputIn(t, u.c1.kernel, "nft 'table inet counted { chain input { type filter hook input priority filter; meta l4proto tcp counter; }; }'")
 	before := fmt.Sprint(u.manager.Stats().Router.Refused)
 	if faults := faultsFrom(t, u.manager, "", ""); faults != "" {
 		t.Errorf("the check finds %s", faults)
 	}
-	if got := outputIn(t, u.c1.kernel, "nft list table inet count"); !strings.Contains(got, "counter packets 0 ") {
+	if got := outputIn(t, u.c1.kernel, "nft list table inet counted"); !strings.Contains(got, "counter packets 0 ") {
 		t.Errorf("the container has received packets:\n%s", got)
 	}
 	if after := fmt.Sprint(u.manager.Stats().Router.Refused); after != before {

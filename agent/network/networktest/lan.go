@@ -145,6 +145,6 @@ table inet filter {
 		ct state { established, related } accept
 		ct status dnat accept
 		ct state invalid drop
-		reject with icmpx admin-prohibited
+		reject with icmpx type admin-prohibited
 	}
 }`
