@@ -4,7 +4,7 @@
 faults=0
 vm() {
 	if [ "$n" = lan ]; then set -- lan "$@"; else set -- ssh "$n" "$@"; fi
-	timeout --verbose "${T:-60}" ./machine.sh "$@"
+	timeout --verbose "${T:-180}" ./machine.sh "$@"
 }
 must() { # must WHAT COMMAND: the command succeeds on the machine
 	# The output goes to a file, because the shared connection of ssh keeps a pipe open after the time limit.

@@ -7,7 +7,7 @@ if [ "$0" = "${BASH_SOURCE[0]}" ]; then
 	. ./checks.sh
 	start_new "$n" || exit 99
 	echo "--      booted in $SECONDS s"
-	T=120 must 'installs, starts, and creates a swarm' 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep && ctl swarm init --default-network host'
+	must 'installs, starts, and creates a swarm' 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep && ctl swarm init --default-network host'
 fi
 program='pgrep -fx "sleep 7654321"'
 # Without KVM, a restart of the only manager can take longer than the default lease.
@@ -23,8 +23,8 @@ token=$(vm 'ctl service fence only.1')
 must 'a container dies with its guard' "was=\$($program) && kill -9 \$(pgrep -fx 'skep-guard guard run') && for i in \$(seq 20); do [ -d /proc/\$was ] || exit 0; sleep 0.1; done; exit 1"
 until_vm 'its successor has a greater fencing token' "[ \"\$(ctl service fence only.1)\" -gt '$token' ] && $program"
 must 'the reason is known' 'ctl explain only | grep "only.1: it runs, after a failure"'
-was=$(vm "$program"); T=120 must 'a restart of the daemon adopts the container, whose lease is renewed' "systemctl restart skep && sleep $((lease + 10)) && [ \"\$($program)\" = '$was' ]"
-T=120 must 'the container runs on when the daemon stops, and ends with its lease' "systemctl stop skep && sleep 5 && [ \"\$($program)\" = '$was' ] && sleep $((lease + 2)) && ! $program"
+was=$(vm "$program"); must 'a restart of the daemon adopts the container, whose lease is renewed' "systemctl restart skep && sleep $((lease + 10)) && [ \"\$($program)\" = '$was' ]"
+must 'the container runs on when the daemon stops, and ends with its lease' "systemctl stop skep && sleep 5 && [ \"\$($program)\" = '$was' ] && sleep $((lease + 2)) && ! $program"
 must 'the daemon starts again' 'systemctl start skep'
 T=$((lease + 120)) until_vm 'the service gets another container' "$program" 300 # the new leader waits for a whole lease
 must 'its end is known' 'ctl service ps --no-trunc only | grep "the managers did not confirm its node in time"'

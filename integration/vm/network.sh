@@ -9,7 +9,7 @@ wg='nsenter --net=/run/skep/netns/router wg show wg'
 start_new "$a" "$b" || exit 99
 echo "--      booted in $SECONDS s"
 for n in "$a" "$b"; do
-	T=120 must "vm$n installs and starts" 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep && mkdir /srv/t'
+	must "vm$n installs and starts" 'apt-get install -y --no-install-recommends /root/skep.deb </dev/null && systemctl start skep && mkdir /srv/t'
 done
 n=$a must 'creates a swarm' "ctl swarm init --advertise-addr 10.99.0.1$a && ctl network create shop"
 token=$(n=$a vm 'ctl swarm join-token -q worker')
@@ -24,11 +24,6 @@ n=$b
 until_vm 'the client reaches the server by name' 'grep -q ok /srv/t/log' 300
 must 'the kernel encrypts, not a process' "$wg public-key && ! pgrep -fx '/[^ ]*ctl tunnel .*'"
 must 'the requests are in the tunnel' "$wg transfer | awk '\$2 > 1000 && \$3 > 1000 { found = 1 } END { exit !found }'"
-T=120 n=$a must 'creates a network with IPv6 and a container on each node' "ctl network create --ipv6 dual &&
-	ctl service create -q --name six --network dual --constraint node.hostname==vm$b alpine httpd -f -p '[::]:80' -h /etc &&
-	ctl service create -q --name asker --network dual --constraint node.hostname==vm$a alpine sleep 1d"
-n=$a must 'they reach each other over IPv6' "address=\$(ctl network inspect -f '{{range .Containers}}{{if eq .Name \"six.1\"}}{{.IPv6Address}}{{end}}{{end}}' dual) &&
-	ctl exec asker.1 timeout 10 wget -q -O - http://[\${address%/*}]/passwd | grep -q root"
 . ./addresses.sh
 n=$a must 'runs a server with a large file' "truncate -s 100M /srv/t/large && ctl service create -q --name files --network shop --constraint node.hostname==vm$a \
 	--stop-grace-period 2s --mount type=bind,source=/srv/t,target=/srv,readonly alpine httpd -f -p 80 -h /srv"

@@ -30,23 +30,23 @@ stacked="aa-exec -p 'skep-default//&unconfined' --"
 must 'a process with a stacked AppArmor label signals its child, but not the host' "$stacked sh -c 'sleep 60 & kill \$!' && ! $stacked sh -c 'kill -s CONT 1'"
 must 'a daemon replaces the profile of an earlier one' "echo 'profile skep-default flags=(attach_disconnected,complain) { file, signal, }' | apparmor_parser -Kr && systemctl restart skep"
 until_vm 'its rules are in force' 'grep -qx "skep-default (enforce)" /sys/kernel/security/apparmor/profiles'
-T=120 must 'a service writes to a file server' "mkdir /srv/nfs && echo '/srv/nfs 127.0.0.1(rw,no_subtree_check,no_root_squash)' >/etc/exports && systemctl start nfs-server &&
+must 'a service writes to a file server' "mkdir /srv/nfs && echo '/srv/nfs 127.0.0.1(rw,no_subtree_check,no_root_squash)' >/etc/exports && systemctl start nfs-server &&
 	ctl service create -q --name share --mount 'type=volume,source=share,target=/share,volume-opt=type=nfs,volume-opt=device=:/srv/nfs,\"volume-opt=o=addr=127.0.0.1,vers=4\"' \
 		--log-driver journald --log-opt tag=shop-web alpine sh -c 'echo row >/share/table; echo sold; echo failed >&2; exec sleep 10000' && grep -x row /srv/nfs/table"
 until_vm 'the journal has its output' 'journalctl -t shop-web -p 6..6 -o cat | grep -qx sold && journalctl -t shop-web -p err -o cat | grep -qx failed'
 # Without its server, nfsdcld logs an error in a loop, which takes a whole CPU.
 must 'its volume is unmounted after it' 'ctl service rm share && for i in $(seq 100); do grep -q volumes/share /proc/mounts || break; sleep 0.3; done
 	! grep volumes/share /proc/mounts && ctl volume rm share && [ -s /srv/nfs/table ] && systemctl stop nfs-server nfsdcld'
-T=120 must 'a program is killed while its shim is stopped' 'ctl service create -q --name sick --network host --update-monitor 1s --restart-condition none --stop-grace-period 1s alpine sleep 1234567 &&
+must 'a program is killed while its shim is stopped' 'ctl service create -q --name sick --network host --update-monitor 1s --restart-condition none --stop-grace-period 1s alpine sleep 1234567 &&
 	p=$(pgrep -fx "sleep 1234567") && shim=$(ps -o ppid= -p $p | tr -d " ") && grep containerd-shim /proc/$shim/comm && echo $shim >/tmp/shim && kill -STOP $shim && kill -KILL $p'
-T=180 until_vm 'its cgroup shows its end, and the node reports it' 'ctl explain sick | grep "its program has ended"'
-T=120 must 'the shim continues, and the service is removed' 'kill -CONT $(cat /tmp/shim); ctl service rm sick'
-T=180 until_vm 'nothing of it is left' '[ ! -d /proc/$(cat /tmp/shim) ] && ! pgrep -fx "sleep 1234567" && ! ctl node ls | grep unresponsive' 300
-T=180 must 'a service with a secret variable passes its HTTP probe' 'printf hunter2 | ctl secret create pw - &&
+until_vm 'its cgroup shows its end, and the node reports it' 'ctl explain sick | grep "its program has ended"'
+must 'the shim continues, and the service is removed' 'kill -CONT $(cat /tmp/shim); ctl service rm sick'
+until_vm 'nothing of it is left' '[ ! -d /proc/$(cat /tmp/shim) ] && ! pgrep -fx "sleep 1234567" && ! ctl node ls | grep unresponsive' 300
+must 'a service with a secret variable passes its HTTP probe' 'printf hunter2 | ctl secret create pw - &&
 	ctl service create -q --name probed --network shop --user 7 --secret pw --env "PW={{secret \"pw\"}}" --limit-memory 64M --limit-pids 32 \
 		--health-http 8080/hostname --health-interval 2s --update-monitor 1s --stop-grace-period 1s alpine httpd -f -p 8080 -h /etc'
 must 'its program has the value, and is confined' 'ctl exec probed.1 cat /proc/1/environ | grep -qzx PW=hunter2 && ctl exec probed.1 grep "skep-default (enforce)" /proc/1/attr/current'
-T=180 must 'a one-off command gets input and the value, and returns its code' 'v=$(echo "echo \$PW; exit 7" | ctl service run -i probed sh); v="$v $?"; echo "$v"; [ "$v" = "hunter2 7" ]'
+must 'a one-off command gets input and the value, and returns its code' 'v=$(echo "echo \$PW; exit 7" | ctl service run -i probed sh); v="$v $?"; echo "$v"; [ "$v" = "hunter2 7" ]'
 must 'that service and its secret are removed' 'ctl service rm probed && ctl secret rm pw'
 until_vm 'its program has ended' '! pgrep -fx "httpd -f -p 8080 -h /etc"'
 . ./exclusive.sh
@@ -65,11 +65,11 @@ until_vm 'an upgrade replaces containerd' "[ /proc/\$($containerd)/exe -ef /usr/
 until_vm 'an upgrade replaces the DNS server' "now=\$($dns); [ \$(echo \$now | wc -w) = 1 ] && [ \$now != '$server' ]"
 must 'the host forwards packets of containers' 'nft list table ip skep && grep -qx 2 /proc/sys/net/ipv4/conf/skep0/forwarding'
 since=$(vm 'rm /srv/t/log; date +%s')
-T=120 must 'removing stops all processes and keeps the node' 'apt-get remove -y skep </dev/null && ! pgrep "containerd|sleep|^ctl$" && ! grep skep /proc/mounts && [ -e /var/lib/skep/keys/identity.json ]'
+must 'removing stops all processes and keeps the node' 'apt-get remove -y skep </dev/null && ! pgrep "containerd|sleep|^ctl$" && ! grep skep /proc/mounts && [ -e /var/lib/skep/keys/identity.json ]'
 must 'removing leaves no firewall rules and no forwarding' '! nft list ruleset | grep skep && ! cat /proc/sys/net/ipv[46]/conf/*/forwarding | grep -vx 0'
 must 'removing stops a container with its stop signal' 'grep -q "on-INT got INT" /srv/t/log || { cat /srv/t/log; false; }'
 must 'systemd does not restart the daemon during the removal' "journalctl -u skep --since @$since >/tmp/log; grep -q Stopped /tmp/log && ! grep 'Scheduled restart' /tmp/log"
-T=120 must 'purging leaves nothing' 'apt-get purge -y skep </dev/null && ! find / -xdev -name "*skep*" -not -path "/root/*" -not -path "/proc/*" | grep .'
+must 'purging leaves nothing' 'apt-get purge -y skep </dev/null && ! find / -xdev -name "*skep*" -not -path "/root/*" -not -path "/proc/*" | grep .'
 must 'no unit has failed' '! systemctl --failed --no-legend | grep .'
 ./machine.sh off "$n"
 finish

@@ -19,24 +19,24 @@ catch() {
 thaws_within() { local end=$((SECONDS + $1)); while frozen; do [ $SECONDS -le $end ] || return 1; sleep 0.1; done; }
 '
 snapshot_clean() { # snapshot_clean JOB
-	T=180 until_vm 'the daemon answers, and the job is removed' "ctl service rm $1" 300
-	T=180 until_vm 'no snapshot is left' "! find $snapshot_data/../snapshots /run/skep/frozen /run/skep/volume-snapshots -mindepth 1 | grep ." 300
+	until_vm 'the daemon answers, and the job is removed' "ctl service rm $1" 300
+	until_vm 'no snapshot is left' "! find $snapshot_data/../snapshots /run/skep/frozen /run/skep/volume-snapshots -mindepth 1 | grep ." 300
 }
 
-T=180 must 'a service writes to a pinned volume' "mkdir -p $snapshot_data && mount -t tmpfs tmpfs $snapshot_data &&
+must 'a service writes to a pinned volume' "mkdir -p $snapshot_data && mount -t tmpfs tmpfs $snapshot_data &&
 	echo row >$snapshot_data/table && head -c 64M /dev/zero | split -b 256K - $snapshot_data/ &&
 	ctl service create -q --name db --network host --update-monitor 1s --stop-grace-period 1s --mount source=db,target=/data,volume-opt=pin=true alpine sleep 2345678"
 was=$(vm 'pgrep -fx "sleep 2345678"')
-T=180 must 'a job reads its snapshot' "$snapshot_shell job reads && ! frozen"
+must 'a job reads its snapshot' "$snapshot_shell job reads && ! frozen"
 snapshot_clean reads
-T=180 must 'a frozen container continues when the daemon is killed' "$snapshot_shell catch killed && kill -KILL \$daemon && thaws_within 3"
+must 'a frozen container continues when the daemon is killed' "$snapshot_shell catch killed && kill -KILL \$daemon && thaws_within 3"
 snapshot_clean killed
-T=180 must 'it continues at the limit while the daemon is stopped' "$snapshot_shell catch stopped && thaws_within 11"
+must 'it continues at the limit while the daemon is stopped' "$snapshot_shell catch stopped && thaws_within 11"
 until_vm 'that snapshot is refused' 'ctl service ps --no-trunc stopped | grep -e --max-pause'
 snapshot_clean stopped
-T=180 must 'the unit thaws it when both processes are killed' "$snapshot_shell catch both && kill -KILL \$(freezer) && frozen && kill -KILL \$daemon &&
+must 'the unit thaws it when both processes are killed' "$snapshot_shell catch both && kill -KILL \$(freezer) && frozen && kill -KILL \$daemon &&
 	systemctl stop skep && ! frozen"
-T=180 must 'the daemon starts again' 'systemctl start skep'
+must 'the daemon starts again' 'systemctl start skep'
 snapshot_clean both
 must 'the service still has its first container' "[ \"\$(pgrep -fx 'sleep 2345678')\" = '$was' ] && ctl service rm db"
-T=180 until_vm 'its volume is removed' "! pgrep -fx 'sleep 2345678' && { umount $snapshot_data; ctl volume rm db; }" 300
+until_vm 'its volume is removed' "! pgrep -fx 'sleep 2345678' && { umount $snapshot_data; ctl volume rm db; }" 300

@@ -13,11 +13,27 @@ deb-lint: deb ## check the newest package with lintian
 DEBIAN   ?= bookworm trixie
 VM_PARTS := package one-file programs network csi-nfs
 
-vm-test: as-root ## the Debian package and the self-contained binary on virtual machines of each release in DEBIAN; vm-test-NAME runs one part (as root; not part of CI)
-	@$(MAKE) --keep-going $(VM_PARTS:%=vm-test-%)
+vm-test: as-root ## the Debian package and the self-contained binary on virtual machines of each release in DEBIAN, and on three other systems; vm-test-NAME runs one part (as root; not part of CI)
+	@$(MAKE) --keep-going $(addprefix vm-test-,$(VM_PARTS) hardened old-kernel arm64)
 
 $(VM_PARTS:%=vm-test-%): vm-test-%: as-root $(DEBIAN:%=vm-image-%)
 	@failed=0; for release in $(DEBIAN); do echo "== $* on $$release"; $(CACHE)/vm-$$release/run.sh $* || failed=1; done; exit $$failed
+
+vm-test-hardened: as-root vm-image-hardened
+	@$(CACHE)/vm-hardened/run.sh hardened
+
+vm-test-old-kernel: as-root vm-image-bullseye
+	@$(CACHE)/vm-bullseye/run.sh old-kernel
+
+ARM64_PACKAGES := qemu-system-aarch64=qemu-system-arm mmdebstrap=mmdebstrap depmod=kmod
+
+vm-test-arm64: as-root
+	@tools/packages.sh $(ARM64_PACKAGES) aarch64-linux-gnu-gcc=gcc-aarch64-linux-gnu pkg-config=pkg-config
+	GOARCH=arm64 $(PRODUCT) $(GO) build -ldflags '-s -w' -o bin/arm64/ ./cmd/ctl
+	GOARCH=arm64 $(call go-containerd,build) -ldflags '-s -w' -o $(CURDIR)/bin/arm64/ $(CONTAINERD)/containerd
+	GOARCH=arm64 $(call go-shim,build) -ldflags '-s -w' -o $(CURDIR)/bin/arm64/ $(CONTAINERD)/containerd-shim-runc-v2
+	integration/vm/arm64-runc.sh $(CURDIR)/bin/arm64/runc
+	$(PRODUCT) integration/vm/arm64.sh bin/arm64
 
 vm-image-%: VM = $(CACHE)/vm-$*
 vm-image-%: lab-packages deb one-file
@@ -59,7 +75,7 @@ release-check-rpm: $(NFPM)
 	NFPM=$(NFPM) packaging/release/check-rpm.sh $(RELEASE)
 
 release-check-arm64:
-	@tools/packages.sh qemu-system-aarch64=qemu-system-arm cpio=cpio busybox=busybox-static
+	@tools/packages.sh $(ARM64_PACKAGES)
 	$(PRODUCT) packaging/release/check-arm64.sh $(RELEASE)
 
 release-check-sources:
