@@ -23,7 +23,8 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 )
 
-// storeTimeout is the time after which a store that has not answered fails the task. restic would try for 15 minutes.
+// storeTimeout is the time after which a store that has never answered fails the task, so that a wrong address shows quickly. After the
+// first answer, maxOutage applies.
 const storeTimeout = 30 * time.Second
 
 // A container has the surroundings of a task.

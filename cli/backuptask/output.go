@@ -17,6 +17,9 @@ const (
 	// maxErrors is the number of error lines that a call keeps: the first ones and the last. maxError cuts each, in characters.
 	maxErrors = 50
 	maxError  = 2 * maxLogin
+	// maxOutage is the time for which restic may repeat a request. Then the call fails. restic gives up a request after 15 minutes, but
+	// it would continue with the next file, so a restore from a dead store could take days.
+	maxOutage = 10 * time.Minute
 )
 
 // A call is the input and the output of one process of restic.
@@ -27,8 +30,7 @@ type call struct {
 
 	login login
 	abort context.CancelCauseFunc
-	// patience is the time after which another failure of the same request ends the call.
-	patience time.Duration
+	warn  func(error)
 	// failing has the time of the first failure of each request that restic is repeating. lastRetry is the newest error of one.
 	failing   map[string]time.Time
 	lastRetry string
@@ -102,11 +104,15 @@ func (c *call) noteRetry(request, cause string, now time.Time) {
 	if c.failing == nil {
 		c.failing = map[string]time.Time{}
 	}
+	isFirst := c.lastRetry == ""
 	c.failing[request], c.lastRetry = cmp.Or(c.failing[request], now), request+": "+cause
 	f, _ := diagnose(c.lastRetry)
 	mayPass := f == errUnreachable || f == errDamaged || f == errRestic
-	if !mayPass || now.Sub(c.failing[request]) >= c.patience {
+	switch {
+	case !mayPass || now.Sub(c.failing[request]) >= maxOutage:
 		c.abort(c.explain(errStore, c.lastRetry))
+	case isFirst:
+		c.warn(fmt.Errorf("a request to the store has failed, and restic repeats it: %s", c.login.quote(c.lastRetry)))
 	}
 }
 

@@ -27,7 +27,7 @@ const (
 func (r *run) restic(ctx context.Context, c *call, args ...string) error {
 	ctx, c.abort = context.WithCancelCause(ctx)
 	defer c.abort(nil)
-	c.login, c.patience = r.login, r.storeTimeout/2
+	c.login, c.warn = r.login, r.progress.warn
 	err := watch(ctx, r.storeTimeout, r.checkAnswer, func(ctx context.Context) error {
 		cmd := exec.CommandContext(ctx, r.program, append([]string{"--json", "--stuck-request-timeout=1m"}, args...)...)
 		cmd.Env, cmd.Stdin = r.environment(), strings.NewReader(c.input)

@@ -101,6 +101,22 @@ func TestARestoreKeepsTheReserveAndContinuesWithItsHoles(t *testing.T) {
 	}
 }
 
+func TestARestoreContinuesWhenTheStoreReturns(t *testing.T) {
+	f := newFixture(t)
+	id := f.save(0, nil)
+	f.mountEmpty("db")
+	var requests atomic.Int32
+	f.on("GET /data/", func(*http.Request) int {
+		if requests.Add(1) == 1 {
+			return http.StatusServiceUnavailable
+		}
+		return 0
+	})
+	if f.do(backupspec.Restore, id, nil); f.read(f.dataDir+"/db/rows") != "rows" {
+		t.Errorf("got %q, want rows", f.read(f.dataDir+"/db/rows"))
+	}
+}
+
 func noise(size int) string {
 	data := make([]byte, size)
 	rand.Read(data)

@@ -90,16 +90,17 @@ func TestResticFitsTheMemoryLimit(t *testing.T) {
 	}
 }
 
-func TestErrorsThatWillNotPassEndACall(t *testing.T) {
+func TestOnlyALongOutageOrAnErrorThatWillNotPassEndsACall(t *testing.T) {
 	const retry = "Save(<data/1>) returned error, retrying after 1s: "
 	const refused = retry + "dial tcp: connection refused"
 	for _, test := range []struct {
-		lines []string // one every 10 s
+		lines []string // one every 5 minutes
 		want  error
 	}{
 		{[]string{refused, refused}, nil},
 		{[]string{refused, refused, refused}, errUnreachable},
 		{[]string{refused, "Save(<data/1>) operation successful after 1 retries", refused}, nil},
+		{[]string{retry + "500", retry + "500"}, nil},
 		{[]string{retry + "500", retry + "500", retry + "500"}, errStore},
 		{[]string{retry + "The request signature we calculated does not match"}, errLogin},
 		{[]string{retry + "Stat: Bucket name cannot be shorter than 3 characters"}, errBucketName},
@@ -109,10 +110,10 @@ func TestErrorsThatWillNotPassEndACall(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var got error
-			c := &call{patience: storeTimeout / 2, abort: func(err error) { got = err }}
+			c := &call{warn: func(error) {}, abort: func(err error) { got = err }}
 			for _, line := range test.lines {
 				c.readError([]byte(line))
-				time.Sleep(10 * time.Second)
+				time.Sleep(5 * time.Minute)
 			}
 			if !errors.Is(got, test.want) {
 				t.Errorf("%q: got %v, want %v", test.lines, got, test.want)
@@ -149,7 +150,7 @@ func FuzzOutput(f *testing.F) {
 	f.Add([]byte(`[{"id":"a","hostname":"skep","paths":["/data/db"],"tags":["checked=2026-01-01:3","space=db:1","high-id=70000"]}]`))
 	f.Add([]byte("Stat(<config/0>) returned error, retrying after 1s: EOF"))
 	f.Fuzz(func(t *testing.T, line []byte) {
-		c := &call{abort: func(error) {}, onMessage: func(message) {}}
+		c := &call{abort: func(error) {}, warn: func(error) {}, onMessage: func(message) {}}
 		c.readOutput(line)
 		c.readError(line)
 		for _, b := range backupsOf(c.snapshots, backupspec.DataDir) {
