@@ -3,8 +3,8 @@
 //
 // Package cli/volume/backup creates the jobs and reads the results. The agent makes the snapshots.
 //
-// Invariants: all that a run must know of earlier ones is in the tags of their backups, so an append-only store can keep it. Only
-// init creates a repository. No output contains the password or a secret of the login.
+// Invariants: all that a run must know of earlier ones is in the tags of their snapshots, so an append-only store can keep it. A run
+// reports a backup only after a check has passed. Only init creates a repository. No output contains the password or a secret of the login.
 package backuptask
 
 import (
@@ -81,7 +81,7 @@ func (c container) main(ctx context.Context, args []string, stdout, stderr io.Wr
 	if err == nil {
 		return results.Encode(r.result)
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !errors.Is(err, errStopped) {
 		err = errStopped
 	}
 	r.result.Error, r.result.Hint = err.Error(), errRestic.hint

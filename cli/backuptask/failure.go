@@ -57,7 +57,7 @@ var symptoms = []struct {
 	{errBucketName, regexp.MustCompile(`Bucket name (cannot be|contains invalid)`)},
 	{errUnreachable, regexp.MustCompile(`(dial|read|write) tcp|request timeout|handshake timeout|response \(50[234]\)|HTTP response to HTTPS client|": EOF`)},
 	{errDamaged, regexp.MustCompile(`(is|be) damaged|contains \d* ?errors|ciphertext verification|invalid data returned|wrong data returned|> does not exist|specified key does not exist|` +
-		`not found in (repository|index)|[Uu]nknown blob|partial out of bounds read|response \(416\)|config file has zero size`)},
+		`: does not exist|unexpected file size|not found in (the )?(repository|index)|[Uu]nknown blob|partial out of bounds read|response \(416\)|config file has zero size`)},
 }
 
 // diagnose returns the failure that the error lines of restic show, and the line that shows it. Without a known symptom, that is the first one.

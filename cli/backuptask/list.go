@@ -25,8 +25,11 @@ const (
 	tagHighID = "high-id"
 	// tagSpace has VOLUME:BYTES, the disk space of the files in a volume.
 	tagSpace = "space"
-	// tagChecked has DAY:PART of the last check that has passed.
+	// tagChecked has DAY:PART of the last daily check that has passed. A backup is stored before its check, so a note with tagAfter has
+	// the result, and the next backup copies it.
 	tagChecked = "checked"
+	// tagAfter has the id of the backup whose run has written the note.
+	tagAfter = "after"
 	// tagKeep has the value of --keep, and tagKeepRevision its revision. Later runs and jobs do not keep less by themselves.
 	tagKeep         = "keep"
 	tagKeepRevision = "keep-revision"
@@ -53,13 +56,15 @@ type backup struct {
 	backupspec.Backup
 	number  uint32
 	space   map[string]int64
-	checked check
+	checked dailyCheck
 }
 
 // A listing is the content of a repository.
 type listing struct {
 	// backups has the oldest one first.
 	backups []backup
+	// checkNotes has the ids of the snapshots that record daily checks.
+	checkNotes []string
 	// damage is the error for the snapshots that restic cannot read. The others are still usable.
 	damage error
 }
@@ -91,27 +96,32 @@ func (r *run) list(ctx context.Context) (found listing, err error) {
 		found.damage = c.explain(errDamaged, c.errors...)
 		r.progress.warn(found.damage)
 	}
-	found.backups = backupsOf(c.snapshots, r.dataDir)
+	found.backups, found.checkNotes = backupsOf(c.snapshots, r.dataDir)
 	return found, nil
 }
 
-// backupsOf returns the complete backups of volumes in dataDir, the oldest first.
-func backupsOf(all []snapshot, dataDir string) (backups []backup) {
-	incomplete := map[string]bool{}
+// backupsOf returns the complete backups of volumes in dataDir, the oldest first, and the ids of the notes about daily checks.
+func backupsOf(all []snapshot, dataDir string) (backups []backup, checkNotes []string) {
+	incomplete, checkedAfter := map[string]bool{}, map[string]dailyCheck{}
 	for _, s := range all {
 		for _, tag := range s.Tags {
-			if id, is := strings.CutPrefix(tag, tagIncomplete+"="); is {
+			name, id, _ := strings.Cut(tag, "=")
+			if name == tagIncomplete {
 				incomplete[id] = true
+			}
+			if name == tagAfter && s.Hostname == host && slices.Equal(s.Paths, []string{"/" + tagChecked}) {
+				checkedAfter[id], checkNotes = s.backup(dataDir).checked, append(checkNotes, s.ID)
 			}
 		}
 	}
 	for _, s := range all {
 		if b := s.backup(dataDir); s.Hostname == host && len(b.Volumes) > 0 && !incomplete[s.ID] {
+			b.checked = cmp.Or(checkedAfter[s.ID], b.checked)
 			backups = append(backups, b)
 		}
 	}
 	slices.SortStableFunc(backups, func(a, b backup) int { return cmp.Or(cmp.Compare(a.number, b.number), a.Time.Compare(b.Time)) })
-	return backups
+	return backups, checkNotes
 }
 
 // backup ignores the tags that it cannot read, because users can add their own.
@@ -148,7 +158,7 @@ func (s snapshot) backup(dataDir string) backup {
 		case name == tagSpace:
 			b.space[key] = int64(number)
 		case name == tagChecked && number <= checkParts:
-			b.checked = check{key, int(number)}
+			b.checked = dailyCheck{key, int(number)}
 		}
 	}
 	b.MayHaveCopies = b.Keep == "" && len(b.Volumes) > 1 // each version that records Keep also compares the archives
@@ -170,8 +180,8 @@ func (b backup) tags() []string {
 	for _, name := range b.Volumes {
 		tags = append(tags, fmt.Sprintf("%s=%s:%d", tagSpace, name, b.space[name]))
 	}
-	if b.checked.part > 0 {
-		tags = append(tags, fmt.Sprintf("%s=%s:%d", tagChecked, b.checked.day, b.checked.part))
+	if b.checked.isSet() {
+		tags = append(tags, b.checked.tag())
 	}
 	return tags
 }

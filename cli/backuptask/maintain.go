@@ -5,42 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/skep-project/skep/internal/backupspec"
 )
 
-const (
-	// checkParts is the number of checks that together read all data.
-	checkParts = 30
-	// maxForgotten limits the backups that one run deletes, for the length of the command line. The next run continues.
-	maxForgotten = 1000
-)
-
-// A check has read one part of the data, from 1 to checkParts, on a day in UTC.
-type check struct {
-	day  string
-	part int
-}
-
-// checkDaily reads the next part of the repository, unless a check has passed today. It returns the last check that has passed, so
-// each run reads a damaged part again until it is repaired.
-func (r *run) checkDaily(ctx context.Context, previous backup, now time.Time) (check, error) {
-	next := check{now.Format(time.DateOnly), previous.checked.part%checkParts + 1}
-	if previous.ID == "" || previous.checked.day == next.day {
-		return previous.checked, nil
-	}
-	r.progress.set(fmt.Sprintf("checking part %d of %d of the repository", next.part, checkParts))
-	// If this node died, the exclusive lock of a check would block backups.
-	if err := r.restic(ctx, &call{}, "check", "--no-lock", "--with-cache", fmt.Sprintf("--read-data-subset=%d/%d", next.part, checkParts)); err != nil {
-		return previous.checked, err
-	}
-	if r.task.KeepDays == 0 { // no task prunes, and stale locks would keep the host of the store from it
-		return next, r.restic(ctx, &call{}, "unlock")
-	}
-	return next, nil
-}
+// maxForgotten limits the backups, and the notes, that one run deletes, for the length of the command line. A later run continues.
+const maxForgotten = 1000
 
 // expired returns the ids of the sorted backups that a run deletes. Only the first run of a day finds any, and each run after one
 // that has failed to delete them.
@@ -53,13 +25,14 @@ func expired(backups []backup, keepDays int) []string {
 	return ids[max(0, len(ids)-maxForgotten):]
 }
 
-// prune deletes backups and their data. It leaves them to the next run while the repository has a recent lock.
-func (r *run) prune(ctx context.Context, ids []string) error {
+// prune deletes backups and their data, and with them the outdated notes. It leaves them to the next run while the repository has a
+// recent lock.
+func (r *run) prune(ctx context.Context, ids, notes []string) error {
 	if err := r.checkDeletes(ctx); err != nil || len(ids) == 0 {
 		return err
 	}
 	r.progress.set("deleting old backups")
-	err := r.locking(ctx, &call{}, append([]string{"forget", "--prune"}, ids...)...)
+	err := r.locking(ctx, &call{}, slices.Concat([]string{"forget", "--prune"}, ids, notes[:min(len(notes), maxForgotten)])...)
 	switch {
 	case errors.Is(err, errLocked):
 		r.progress.warn(fmt.Errorf("old backups stay until the next run: %w", err))

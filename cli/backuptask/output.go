@@ -62,6 +62,10 @@ type message struct {
 	// Modifier describes the file at Path in the output of "diff". It contains M if the content differs.
 	Modifier string `json:"modifier"`
 
+	// These are in the summary of "check".
+	BrokenPacks    []string `json:"broken_packs"`
+	HasBrokenIndex bool     `json:"suggest_repair_index"`
+
 	Message, During string
 	Error           struct{ Message string }
 }

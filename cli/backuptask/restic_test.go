@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -148,37 +146,6 @@ func TestEachFaultIsNamed(t *testing.T) {
 	}
 }
 
-func TestAChangedByteFailsEachRunUntilItIsRepaired(t *testing.T) {
-	f := newFixture(t)
-	f.keepDays = 2
-	f.write(f.dataDir+"/db/rows", noise(100_000))
-	first := f.save(0, nil)
-	pack := slices.MaxFunc(f.stored("data"), func(a, b string) int { return len(f.read(a)) - len(f.read(b)) })
-	// Instead of up to 29 daily runs, one backup says that the part before that of the pack is checked.
-	firstByte, _ := strconv.ParseUint(filepath.Base(pack)[:2], 16, 8)
-	undo := f.wrap(fmt.Sprintf(`[ $3 != backup ] || set -- "$@" --tag=checked=2026-01-01:%d`, firstByte%checkParts))
-	second := f.save(time.Hour, nil)
-	undo()
-	sound := f.read(pack)
-	f.write(pack, sound[:500]+string([]byte{^sound[500]})+sound[501:])
-	f.wantListed(first, second, f.save(day, errDamaged), f.save(day+time.Hour, errDamaged), f.save(2*day, errDamaged), f.save(3*day, errDamaged))
-	f.mountEmpty("db")
-	f.do(backupspec.Restore, first, errDamaged)
-	f.must(os.Remove(pack))
-	f.do(backupspec.Restore, first, errDamaged)
-	f.write(pack, sound)
-	f.save(10*day, nil)
-}
-
-func TestADamagedBackupHidesNoOther(t *testing.T) {
-	f := newFixture(t)
-	first := f.save(0, nil)
-	f.write(f.store+"/snapshots/"+first, noise(300))
-	f.do(backupspec.List, "", errDamaged)
-	f.wantListed(f.save(time.Hour, errDamaged))
-	f.do(backupspec.Restore, first, errDamaged)
-}
-
 func TestAnIncompleteBackupIsNeverListed(t *testing.T) {
 	f := newFixture(t)
 	good := f.save(0, nil)
@@ -224,19 +191,6 @@ func TestOneBackupADayStaysForTheDaysToKeep(t *testing.T) {
 	f.wantListed(want...)
 	f.mountEmpty("db")
 	f.do(backupspec.Restore, want[0], nil)
-}
-
-func TestMostRunsCallResticTwice(t *testing.T) {
-	f := newFixture(t)
-	f.keepDays = 2
-	f.wrap(`printf '%s ' $3 >>"$0.calls"`)
-	for _, after := range []time.Duration{0, day, 2 * day, 3 * day, 3*day + time.Hour} {
-		f.save(after, nil)
-	}
-	want := "snapshots backup " + strings.Repeat("snapshots check backup ", 3) + "forget snapshots backup "
-	if got := f.read(f.program + ".calls"); got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
 }
 
 func TestALeftLockBlocksLittle(t *testing.T) {

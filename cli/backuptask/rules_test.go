@@ -153,7 +153,8 @@ func FuzzOutput(f *testing.F) {
 		c := &call{abort: func(error) {}, warn: func(error) {}, onMessage: func(message) {}}
 		c.readOutput(line)
 		c.readError(line)
-		for _, b := range backupsOf(c.snapshots, backupspec.DataDir) {
+		backups, _ := backupsOf(c.snapshots, backupspec.DataDir)
+		for _, b := range backups {
 			if b.checked.part < 0 || b.checked.part > checkParts || b.space[b.Volumes[0]] < 0 {
 				t.Errorf("got %+v, want a valid part and space", b)
 			}

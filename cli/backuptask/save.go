@@ -24,9 +24,11 @@ const maxDevices = 5000
 // literal turns a path into a pattern of restic that matches no other path.
 var literal = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 
-// save checks the repository, adds a backup, and deletes old ones. The check comes first, so that the backup can record its result. A
-// damaged repository still gets the backup, and loses none. The same holds if the archive of a command is not its volume: the
-// other volumes need their backup, and only a failed run tells the owner of a scheduled job.
+// save adds a backup, checks the repository, and deletes old backups. The upload comes first, so that a slow check cannot prevent it.
+// The result has the backup only if the check has passed.
+//
+// A damaged repository still gets the backup, which can be the only copy of new files, and loses none. The same holds if the archive of
+// a command is not its volume: the other volumes need their backup, and only a failed run tells the owner of a scheduled job.
 func (r *run) save(ctx context.Context, found listing) error {
 	next, err := r.describe(ctx)
 	if err != nil {
@@ -41,31 +43,42 @@ func (r *run) save(ctx context.Context, found listing) error {
 		r.task.KeepDays = keep.Days
 	}
 	next.number = max(previous.number, previous.number+1) // a false backup can have the highest number
-	next.checked, err = r.checkDaily(ctx, previous, next.Time)
-	if errors.Is(err, errUnreachable) {
+	next.checked = previous.checked
+	if err := r.uploadAfter(ctx, &next, previous); err != nil {
 		return err
 	}
-	fault := cmp.Or(err, found.damage)
-	// Only live files can be unchanged, and they need neither a pause nor space. restic reads a copy in spite of a parent, because
-	// each file has a new ctime.
-	parent, mayBeLive := "--force", r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
-	if mayBeLive && previous.ID != "" && fault == nil {
-		parent = "--parent=" + previous.ID
+	if errors.Is(found.damage, errDamaged) {
+		return unreliable(next, found.damage, deleteSnapshot)
 	}
-	if err := r.upload(ctx, &next, parent); err != nil {
+	daily := checkAfter(previous, next.Time)
+	if err := r.check(ctx, next, daily); err != nil {
 		return err
+	}
+	err = r.maintain(ctx, found, next, daily)
+	if errors.Is(err, errDamaged) {
+		return unreliable(next, err, errDamaged.hint)
 	}
 	r.result.Backups = []backupspec.Backup{next.Backup}
-	if wrong := next.WrongVolumes(); fault == nil && len(wrong) > 0 {
-		fault = errMismatch.with(strings.Join(wrong, ", "))
-	}
-	if fault == nil {
-		fault = r.prune(ctx, expired(append(found.backups, next), r.task.KeepDays))
-	}
-	if fault != nil {
-		return fmt.Errorf("backup %.8s is stored, but %w", next.ID, fault)
+	if err != nil {
+		return fmt.Errorf("backup %.8s is stored, but %w", next.ID, err)
 	}
 	return nil
+}
+
+// maintain records the daily check, if that is set, and deletes the backups that the new backup b has made too old.
+func (r *run) maintain(ctx context.Context, found listing, b backup, passed dailyCheck) error {
+	if passed.isSet() {
+		if err := r.recordCheck(ctx, b, passed); err != nil {
+			return err
+		}
+	}
+	if found.damage != nil { // the listing lacks backups
+		return found.damage
+	}
+	if wrong := b.WrongVolumes(); len(wrong) > 0 {
+		return errMismatch.with(strings.Join(wrong, ", "))
+	}
+	return r.prune(ctx, expired(append(found.backups, b), r.task.KeepDays), found.checkNotes)
 }
 
 // describe returns what is known of the new backup before restic runs.
@@ -111,9 +124,23 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 	return b, nil
 }
 
+// uploadAfter stores a backup. It reads only the files that have changed since the previous backup, if that is possible.
+func (r *run) uploadAfter(ctx context.Context, b *backup, previous backup) error {
+	// Only live files can be unchanged, and they need neither a pause nor space. restic reads a copy in spite of a parent, because
+	// each file has a new ctime.
+	mayBeLive := r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
+	if mayBeLive && previous.ID != "" {
+		// If the previous backup has lost data, restic reports that as an error of the new one.
+		if err := r.upload(ctx, b, "--parent="+previous.ID); !errors.Is(err, errDamaged) {
+			return err
+		}
+	}
+	return r.upload(ctx, b, "--force")
+}
+
 // upload stores a backup, and sets its id and its size.
 func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
-	args := []string{"backup", parentFlag, "--no-scan", "--host=" + host, "--tag=" + strings.Join(b.tags(), ","), "--time=" + b.Time.Format(time.DateTime+".999999999")}
+	args := []string{"backup", parentFlag, "--no-scan", "--host=" + host, "--tag=" + strings.Join(b.tags(), ","), timeFlag(b.Time)}
 	for _, path := range r.devices {
 		args = append(args, "--exclude="+literal.Replace(path))
 	}
@@ -144,7 +171,7 @@ func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
 }
 
 // withdraw removes the incomplete backup of a time, if restic has stored it before the interrupt arrived. If a lock or an append-only
-// store prevents that, another snapshot marks it. That one has an early time, so that it is never restic's "latest".
+// store prevents that, a note marks it. The note has an early time, so that it is never restic's "latest".
 func (r *run) withdraw(ctx context.Context, at time.Time) error {
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), withdrawTimeout)
 	defer stop()
@@ -157,6 +184,13 @@ func (r *run) withdraw(ctx context.Context, at time.Time) error {
 	if r.restic(ctx, &call{}, "forget", b.ID) == nil {
 		return nil
 	}
-	return r.locking(ctx, &call{input: "The snapshot " + b.ID + " lacks files.\n"},
-		"backup", "--stdin", "--stdin-filename="+tagIncomplete, "--host="+host, "--time=2000-01-01 00:00:00", "--tag="+tagIncomplete+"="+b.ID)
+	return r.writeNote(ctx, tagIncomplete, "The snapshot "+b.ID+" lacks files.\n", time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC), tagIncomplete+"="+b.ID)
 }
+
+// writeNote stores a snapshot whose tags say something about a backup, because an append-only store cannot change the tags of that
+// backup. The only file of the note has a text for people.
+func (r *run) writeNote(ctx context.Context, file, text string, at time.Time, tags ...string) error {
+	return r.locking(ctx, &call{input: text}, "backup", "--force", "--stdin", "--stdin-filename="+file, "--host="+host, timeFlag(at), "--tag="+strings.Join(tags, ","))
+}
+
+func timeFlag(at time.Time) string { return "--time=" + at.Format(time.DateTime+".999999999") }
