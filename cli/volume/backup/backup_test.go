@@ -140,6 +140,49 @@ func TestEachJobKeepsTheMountForTemporaryFiles(t *testing.T) {
 	}
 }
 
+func TestThePasswordGoesOnlyToNodesOfTheJobAndToTheTargetOfARestore(t *testing.T) {
+	t.Parallel()
+	const ofJob = "node.labels.backup==yes"
+	node := &modelv1.Node{Id: id.New().Bytes()}
+	r := restore{repository: &repository{access: storedJob(t, byNone).GetTemplate()}, volumes: []string{"db"}, node: node}
+	for name, tt := range map[string]struct {
+		got  *modelv1.TaskTemplate
+		want []string
+	}{
+		"the node of the volume": {r.template(backupspec.Task{}, r.withinJob(node.GetId()), nil), []string{ofJob, onNode(node.GetId())}},
+		"a lost volume":          {r.template(backupspec.Task{}, r.withinJob(nil), nil), []string{ofJob}},
+		"a restore":              {r.downloadTemplate(r.newDownload()), []string{onNode(node.GetId())}},
+	} {
+		if got := tt.got.GetPlacement().GetConstraints(); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got the constraints %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestAListingUsesTheNodeOfItsVolumeWhileThatCanRunIt(t *testing.T) {
+	t.Parallel()
+	const ready, down = modelv1.NodeState_NODE_STATE_READY, modelv1.NodeState_NODE_STATE_DOWN
+	const active, drained = modelv1.Availability_AVAILABILITY_ACTIVE, modelv1.Availability_AVAILABILITY_DRAIN
+	for _, tt := range []struct {
+		state            modelv1.NodeState
+		availability     modelv1.Availability
+		fault            string
+		isPinned, isUsed bool
+	}{
+		{ready, active, "", true, true},
+		{down, active, "", true, false},
+		{ready, drained, "", true, false},
+		{ready, active, "the node does not answer", true, false},
+		{ready, active, "", false, false},
+	} {
+		n := &modelv1.Node{Id: id.New().Bytes(), Spec: &modelv1.NodeSpec{Availability: tt.availability}, Status: &modelv1.NodeStatus{State: tt.state}}
+		got := availableNodeOf(&controlv1.VolumeView{Node: n.GetId(), Pinned: tt.isPinned, Fault: tt.fault}, []*controlv1.NodeView{{Node: n}})
+		if (got != nil) != tt.isUsed {
+			t.Errorf("%+v: got the node %x", tt, got)
+		}
+	}
+}
+
 func TestOtherFilesReplaceAVolumeOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	const mismatch = "not seem to be those of volume uploads"

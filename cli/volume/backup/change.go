@@ -36,7 +36,7 @@ func (r *repository) newJob() *controlv1.ServiceView {
 	spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, MaxAttempts: retries, Delay: int64(retryDelay)}
 	return &controlv1.ServiceView{
 		Service:  &modelv1.Service{Spec: spec},
-		Template: r.template(backupspec.Task{Action: backupspec.Save, KeepDays: defaultKeepDays}, nil, nil),
+		Template: r.template(backupspec.Task{Action: backupspec.Save, KeepDays: defaultKeepDays}, r.withinJob(nil), nil),
 	}
 }
 

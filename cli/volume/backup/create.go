@@ -94,7 +94,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	if p.keepDays != nil {
 		open.KeepDays = *p.keepDays
 	}
-	found, err := r.runTask(ctx, r.name+backupspec.JobSuffix+"-init", open, node) // two at once would damage a new repository
+	found, err := r.runTask(ctx, r.name+backupspec.JobSuffix+"-init", open, r.withinJob(node)) // two at once would damage a new repository
 	if err != nil {
 		return p, r.explainForeignLogin(ctx, err)
 	}
@@ -104,7 +104,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	}
 	open.KeepDays = backupspec.TaskOf(job.GetTemplate()).KeepDays
 	if p.keepDays == nil && old.Repository != r.location && open.TestsDeletion() { // the first task could not know that the job deletes backups
-		if _, err := r.list(ctx, open, node); err != nil {
+		if _, err := r.list(ctx, open, r.withinJob(node)); err != nil {
 			return p, err
 		}
 	}
@@ -183,6 +183,8 @@ func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, 
 	for _, name := range volumes {
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: name})
 		switch v := resp.GetVolume(); {
+		case errdefs.IsFailedPrecondition(err) && isClusterVolume(ctx, api, name):
+			return nil, refuse("use the snapshots of its storage system", "volume %s is a cluster volume, and only pinned volumes have backups", name)
 		case err != nil && !errdefs.IsInvalidArgument(err): // that means copies on several nodes
 			return nil, err
 		case !v.GetPinned():
@@ -195,8 +197,16 @@ func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, 
 			return nil, refuse(`bring them together with "ctl volume move" or "ctl volume restore", or give each node its own job`,
 				"volume %s is on node %s, and %s on %s", volumes[0], first.GetNodeName(), name, v.GetNodeName())
 		}
+		if resp.GetVolume().GetVolume().GetOptions()["device"] != "" {
+			api.Streams().Warn(fmt.Sprintf(`volume %s is mounted with driver options, so "ctl volume restore" cannot replace it; you would restore it with --as, and copy the files`, name))
+		}
 	}
 	return first.GetNode(), nil
+}
+
+func isClusterVolume(ctx context.Context, api *conn.Conn, name string) bool {
+	_, err := conn.Read(ctx, api, controlv1.ControlClient.GetClusterVolume, &controlv1.GetClusterVolumeRequest{Ref: name})
+	return err == nil
 }
 
 func refuse(hint, format string, args ...any) error {

@@ -48,6 +48,10 @@ func (r *restore) supersededJobs() (jobs []*controlv1.ServiceView) {
 	return jobs
 }
 
+// onTarget returns the constraints for the jobs of a restore. The operator has chosen their node, which can be outside of the constraints
+// of the scheduled job, for example if those name a lost host.
+func (r *restore) onTarget() []string { return []string{onNode(r.node.GetId())} }
+
 func (r *restore) hasSameNode(job *controlv1.ServiceView) bool {
 	return slices.Contains(job.GetTemplate().GetPlacement().GetConstraints(), onNode(r.node.GetId()))
 }
@@ -119,7 +123,7 @@ func (r *restore) downloadTemplate(d download) *modelv1.TaskTemplate {
 		m.VolumeNocopy, m.VolumeOptions = true, map[string]string{volumespec.PinOption: "true"}
 		mounts = append(mounts, m)
 	}
-	t := r.template(backupspec.Task{Action: backupspec.Restore, Backup: r.backup.ID}, r.node.GetId(), mounts)
+	t := r.template(backupspec.Task{Action: backupspec.Restore, Backup: r.backup.ID}, r.onTarget(), mounts)
 	for _, x := range r.backup.HighIDs { // a user namespace maps only the high ids that its container names
 		t.Container.Groups = append(t.Container.Groups, strconv.FormatUint(uint64(x), 10))
 	}

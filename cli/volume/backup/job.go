@@ -80,18 +80,28 @@ func templateLike(base *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	return cmp.Or(proto.CloneOf(base), &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: backupspec.Image}})
 }
 
-// template returns the template of a task with the repository. Without a node, it runs on any.
-func (r *repository) template(task backupspec.Task, node []byte, mounts []*modelv1.Mount) *modelv1.TaskTemplate {
+// template returns the template of a task with the repository. The task gives the password and the login to its node, so constraints
+// must come from [repository.withinJob] or name the target of a restore.
+func (r *repository) template(task backupspec.Task, constraints []string, mounts []*modelv1.Mount) *modelv1.TaskTemplate {
 	t := templateLike(r.access)
 	task.Repository = r.location
 	t.Container.Args, t.Container.Mounts, t.Placement = task.Args(), append(slices.DeleteFunc(t.GetContainer().GetMounts(), isData), mounts...), nil
-	if node != nil {
-		t.Placement = &modelv1.Placement{Constraints: []string{onNode(node)}}
+	if len(constraints) > 0 {
+		t.Placement = &modelv1.Placement{Constraints: constraints}
 	}
 	if t.GetLogDriver().GetName() != "local" { // the result is in the output
 		t.LogDriver = nil
 	}
 	return t
+}
+
+// withinJob returns the constraints of the scheduled job, and one for node unless that is nil.
+func (r *repository) withinJob(node []byte) []string {
+	constraints := slices.Clone(r.access.GetPlacement().GetConstraints())
+	if node != nil && !slices.Contains(constraints, onNode(node)) {
+		constraints = append(constraints, onNode(node))
+	}
+	return constraints
 }
 
 func onNode(node []byte) string { return "node.id==" + formatter.ID(node) }
@@ -154,13 +164,13 @@ func (r *repository) removeJob(ctx context.Context, ref string) {
 }
 
 // list returns the result of a task that lists the backups of an existing repository.
-func (r *repository) list(ctx context.Context, task backupspec.Task, node []byte) (backupspec.Result, error) {
-	return r.runTask(ctx, r.name+"-list-"+id.New().Short(), task, node)
+func (r *repository) list(ctx context.Context, task backupspec.Task, constraints []string) (backupspec.Result, error) {
+	return r.runTask(ctx, r.name+"-list-"+id.New().Short(), task, constraints)
 }
 
 // runTask runs a task without volumes in a job with the name, and removes that job.
-func (r *repository) runTask(ctx context.Context, name string, task backupspec.Task, node []byte) (backupspec.Result, error) {
-	job, _, err := r.createJob(ctx, jobSpec(name), r.template(task, node, nil))
+func (r *repository) runTask(ctx context.Context, name string, task backupspec.Task, constraints []string) (backupspec.Result, error) {
+	job, _, err := r.createJob(ctx, jobSpec(name), r.template(task, constraints, nil))
 	if err != nil {
 		return backupspec.Result{}, err
 	}

@@ -7,12 +7,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 var table = formatter.Table{
@@ -38,7 +41,11 @@ func ls(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			defer r.close(ctx)
-			found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, nil)
+			node, err := r.listingNode(ctx, c.Args().First())
+			if err != nil {
+				return err
+			}
+			found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.withinJob(node))
 			if err != nil {
 				return err
 			}
@@ -59,6 +66,33 @@ func ls(s *iostreams.Streams) *cli.Command {
 			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		}),
 	}
+}
+
+// listingNode returns the node of the pinned volumes, because the scheduled job has given it the password anyway. Without a job, that is
+// the node of the named volume. The result is nil if that node cannot run a task, as after the loss of its host.
+func (r *repository) listingNode(ctx context.Context, named string) ([]byte, error) {
+	volume := append(volumesOf(r.access), named)[0]
+	resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: volume})
+	switch {
+	case errdefs.IsNotFound(err), errdefs.IsInvalidArgument(err), errdefs.IsFailedPrecondition(err): // no pinned volume has the name
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	nodes, _, err := conn.ListNodes(ctx, r.api, nil)
+	return availableNodeOf(resp.GetVolume(), nodes), err
+}
+
+// availableNodeOf returns the node to which a volume is pinned, or nil unless that node answers and accepts new tasks.
+func availableNodeOf(v *controlv1.VolumeView, nodes []*controlv1.NodeView) []byte {
+	n, _ := readyNode(nodes, formatter.ID(v.GetNode()))
+	if n == nil || !v.GetPinned() || v.GetFault() != "" {
+		return nil
+	}
+	if n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_ACTIVE {
+		return nil
+	}
+	return n.GetId()
 }
 
 // withVolumes returns the backups that contain all volumes.

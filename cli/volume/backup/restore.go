@@ -88,7 +88,7 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {
 		return err
 	}
-	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.node.GetId())
+	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List}, r.onTarget())
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (r *restore) compareVolumes(ctx context.Context) error {
 	if !r.backup.MayHaveCopies {
 		return nil
 	}
-	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List, Backup: r.backup.ID}, r.node.GetId())
+	found, err := r.list(ctx, backupspec.Task{Action: backupspec.List, Backup: r.backup.ID}, r.onTarget())
 	if err != nil {
 		return err
 	}
