@@ -38,6 +38,24 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.do("ctl volume rm dev01/db; ctl volume unpin db; ctl volume create --opt pin=true --node dev01 db", "volume db is now empty")
 }
 
+func TestABoundDirectoryOfALostHostIsRestoredAsTheReferenceSays(t *testing.T) {
+	testenv.Long(t)
+	s := newSwarm(t, (*lab.Host).CreateDisk, "dev02")
+	s.Must("dev02", "mkdir /tmp/db")
+	s.do(`ctl volume create --node dev02 --opt pin=true --opt type=none --opt o=bind --opt device=/tmp/db db
+ctl service create` + quickly + `--name db --mount source=db,target=/data alpine sleep 1d`)
+	s.write("first")
+	if out := s.backUp(s.store.REST); !strings.Contains(out, "cannot replace it") {
+		t.Errorf("create printed %q, want a warning about the restore", out)
+	}
+	s.do("ctl service update -d --constraint-add node.hostname==dev02 db-backup; ctl volume backup ls db", "db")
+	s.check(s.Hosts["dev02"].Kill())
+	s.Until(s.manager, "ctl node ls", "Down")
+	s.do("ctl volume backup ls --timeout 15s db 2>&1 || true", "waiting: ", "node.hostname==dev02")
+	s.typed("../reference/volume-backups", "**The volume has driver options", "dev03=dev01", "/srv/db=/tmp/db")
+	s.awaitNote("dev01", "first")
+}
+
 func TestARestoreDestroysNothing(t *testing.T) {
 	testenv.Long(t)
 	s := newSwarm(t, (*lab.Host).CreateDisk)
