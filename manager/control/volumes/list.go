@@ -11,7 +11,6 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
@@ -59,7 +58,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		}
 		nodes = append(nodes, n)
 	}
-	views, warnings := s.volumesOf(ctx, snap, nodes, &dispatchv1.ListVolumesRequest{Sizes: msg.GetSizes()})
+	views, silent := s.listOnNodes(ctx, snap, nodes, &dispatchv1.ListVolumesRequest{Sizes: msg.GetSizes()})
 	if len(resp.GetNextPage()) == 0 && len(wanted) == 0 {
 		views = append(views, volumesOfRemovedNodes(snap)...)
 	}
@@ -68,15 +67,33 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 			resp.Volumes = append(resp.Volumes, v)
 		}
 	}
+	addUsers(snap, resp.GetVolumes()...)
 	addNamingServices(snap, resp.GetVolumes()...)
 	addBackups(snap, resp.GetVolumes()...)
-	resp.Warnings = warnings
+	resp.Warnings = inOrderOf(nodes, silent)
 	return resp, nil
 }
 
-// volumesOf asks nodes for their volumes. If a node does not answer, the result has its pinned volumes
-// from the state, and a warning.
+// volumesOf asks nodes for their volumes, and adds their users. It returns a warning for each node that has not answered.
 func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*modelv1.Node, req *dispatchv1.ListVolumesRequest) (views []*controlv1.VolumeView, warnings []string) {
+	views, silent := s.listOnNodes(ctx, snap, nodes, req)
+	addUsers(snap, views...)
+	return views, inOrderOf(nodes, silent)
+}
+
+// inOrderOf returns the errors of silent nodes in the order of nodes.
+func inOrderOf(nodes []*modelv1.Node, silent map[id.ID]string) (warnings []string) {
+	for _, n := range nodes {
+		if text, found := silent[idOf(n.GetId())]; found {
+			warnings = append(warnings, text)
+		}
+	}
+	return warnings
+}
+
+// listOnNodes returns the volumes of nodes, without their users. If a node does not answer, views has the node's pinned volumes
+// from the state, and silent has the error.
+func (s *Server) listOnNodes(ctx context.Context, snap *store.Snapshot, nodes []*modelv1.Node, req *dispatchv1.ListVolumesRequest) (views []*controlv1.VolumeView, silent map[id.ID]string) {
 	limit := volumeTimeout
 	if req.GetSizes() {
 		limit = volumeSizeTimeout
@@ -94,13 +111,14 @@ func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*m
 		}
 	}
 	asked.Wait()
+	silent = make(map[id.ID]string)
 	for i, n := range nodes {
 		if errs[i] != nil && !hasLeft(n) { // no service can use the volumes of a node that has left
-			warnings = append(warnings, errs[i].Error())
+			silent[idOf(n.GetId())] = errs[i].Error()
 		}
 		views = append(views, nodeVolumes(snap, n, answers[i].GetVolumes(), errs[i], req.GetNames())...)
 	}
-	return views, warnings
+	return views, silent
 }
 
 func hasLeft(n *modelv1.Node) bool {
@@ -110,16 +128,17 @@ func hasLeft(n *modelv1.Node) bool {
 // nodeVolumes returns the volumes in a node's answer, and its pinned volumes that are not there. names are
 // those that the node was asked for; empty means all.
 func nodeVolumes(snap *store.Snapshot, n *modelv1.Node, answer []*modelv1.NodeVolume, failed error, names []string) (views []*controlv1.VolumeView) {
+	listed := make(map[string]bool, len(answer)) // by id
 	for _, v := range answer {
 		v = sanitizeVolume(v)
 		if pin := snap.VolumeByName(v.GetName()); pin != nil && !pin.GetUsed() && len(v.GetId()) == 0 && bytes.Equal(pin.GetNode(), n.GetId()) {
 			v.Id = pin.GetId() // the first task of the pin writes it
 		}
+		listed[string(v.GetId())] = true
 		views = append(views, volumeView(snap, n, v))
 	}
 	for v := range snap.VolumesByNode(idOf(n.GetId())) {
-		listed := slices.ContainsFunc(views, func(a *controlv1.VolumeView) bool { return bytes.Equal(a.GetVolume().GetId(), v.GetId()) })
-		if listed || len(names) > 0 && !slices.Contains(names, v.GetName()) {
+		if listed[string(v.GetId())] || len(names) > 0 && !slices.Contains(names, v.GetName()) {
 			continue
 		}
 		view := missingVolume(snap, n, v)
@@ -138,7 +157,7 @@ func nodeVolumes(snap *store.Snapshot, n *modelv1.Node, answer []*modelv1.NodeVo
 func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *controlv1.VolumeView {
 	view := &controlv1.VolumeView{
 		Volume: &modelv1.NodeVolume{Name: v.GetName(), Id: v.GetId(), Labels: v.GetLabels(), CreatedAt: v.GetMeta().GetCreatedAt()},
-		Node:   v.GetNode(), NodeName: volumeNode(snap, v), Pinned: true, Services: servicesPinnedTo(snap, v),
+		Node:   v.GetNode(), NodeName: volumeNode(snap, v), Pinned: true,
 	}
 	switch {
 	case n == nil:
@@ -162,49 +181,15 @@ func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView)
 	return views
 }
 
-// volumeView returns a volume that a node has, with its users.
+// volumeView returns a volume that a node has.
 func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *controlv1.VolumeView {
 	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: display.NodeName(n)}
-	view.Services = volumeUsers(snap, n.GetId(), v)
 	pinned := snap.VolumeByName(v.GetName())
 	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
 	if view.Pinned && pinned.GetReplacement() != nil { // the node has the labels of the source
 		v.Labels = pinned.GetLabels()
 	}
-	// The services also wait for the data on a host that has joined again, while the pin is on its former record.
-	if view.Pinned || succeedsNodeOf(snap, n, pinned) {
-		view.Services = append(view.Services, servicesPinnedTo(snap, pinned)...)
-		slices.Sort(view.Services)
-		view.Services = slices.Compact(view.Services)
-	}
 	return view
-}
-
-// volumeUsers returns the services that use a volume of a node, by name. The container of an ended task
-// counts, because its successor may need the data, unless the service does not mount the volume any more, or
-// gets it on another node.
-func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (services []string) {
-	pinned := snap.Volume(idOf(v.GetId()))
-	moved := pinned != nil && !bytes.Equal(pinned.GetNode(), node)
-	for _, task := range v.GetTasks() {
-		t := snap.Task(idOf(task))
-		if t == nil || t.Terminal() && (moved || !mayMount(snap, t.Service, v.GetName()) || usesPinElsewhere(snap, snap.Service(t.Service), node, v.GetName())) {
-			continue
-		}
-		if name := snap.Service(t.Service).GetSpec().GetName(); !slices.Contains(services, name) {
-			services = append(services, name)
-		}
-	}
-	slices.Sort(services)
-	return services
-}
-
-// mayMount reports whether new tasks of a service may mount a volume with the name.
-func mayMount(snap *store.Snapshot, service id.ID, name string) bool {
-	svc := snap.Service(service)
-	return !svc.GetRemoving() && slices.ContainsFunc(snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return featurelevel.IsVolume(m) && (m.GetSource() == name || servicespec.HasPlaceholders(m.GetSource()))
-	})
 }
 
 // sanitizeVolume makes the texts in a node's answer printable, because it can be compromised.

@@ -103,7 +103,9 @@ func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) erro
 	}
 	awaited := proto.CloneOf(v.GetVolume())
 	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
-	services := volumeUsers(snap, v.GetNode(), awaited)
+	rest := &controlv1.VolumeView{Volume: awaited, Node: v.GetNode()}
+	addUsers(snap, rest)
+	services := rest.GetServices()
 	if len(services) == 0 {
 		return nil
 	}

@@ -2,7 +2,7 @@ package volumes
 
 import (
 	"context"
-	"sync"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -60,24 +60,10 @@ func defaultNode(snap *store.Snapshot, volume string, called *modelv1.Node) *mod
 	return called
 }
 
-// NodeVolumes asks all nodes for their volumes. silent has the errors of those that have not answered, by node.
+// NodeVolumes asks all nodes for their volumes, and does not add their users. silent has the errors of the nodes that have not answered, by node.
 func (s *Server) NodeVolumes(ctx context.Context, snap *store.Snapshot) (found []*controlv1.VolumeView, silent map[id.ID]string) {
 	if s.cfg.CallNode == nil {
 		return nil, nil
 	}
-	var mu sync.Mutex // guards the results
-	var asked sync.WaitGroup
-	silent = map[id.ID]string{}
-	for n := range snap.Nodes() {
-		asked.Go(func() {
-			views, warnings := s.volumesOf(ctx, snap, []*modelv1.Node{n}, &dispatchv1.ListVolumesRequest{})
-			mu.Lock()
-			defer mu.Unlock()
-			if found = append(found, views...); len(warnings) > 0 {
-				silent[idOf(n.GetId())] = warnings[0]
-			}
-		})
-	}
-	asked.Wait()
-	return found, silent
+	return s.listOnNodes(ctx, snap, slices.Collect(snap.Nodes()), &dispatchv1.ListVolumesRequest{})
 }

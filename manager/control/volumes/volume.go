@@ -18,7 +18,6 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
-	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -93,7 +92,10 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		warnings = slices.Concat(warnings, emptyPinWarnings(snap, resp.GetVolume(), n),
 			ownVolumeWarnings(s.snapshot(), mount.GetSource()), continuingJobWarnings(snap, mount.GetSource(), n))
 	}
-	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
+	snap = s.snapshot()
+	view := volumeView(snap, n, resp.GetVolume())
+	addUsers(snap, view)
+	return &controlv1.CreateVolumeResponse{Volume: view, Warnings: warnings}, nil
 }
 
 // idForData returns the id that a node writes beside the data of a pinned volume that an operator creates. v is the
@@ -200,7 +202,9 @@ func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref strin
 	if pinned := snap.VolumeByName(name); on == "" && pinned != nil {
 		on = idOf(pinned.GetNode()).String()
 		if snap.Node(idOf(pinned.GetNode())) == nil {
-			return missingVolume(snap, nil, pinned), nil
+			view := missingVolume(snap, nil, pinned)
+			addUsers(snap, view)
+			return view, nil
 		}
 	}
 	if on != "" {
@@ -305,7 +309,7 @@ func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVo
 		if v == nil || v.GetRemoving() {
 			return nil
 		}
-		if used := servicesPinnedTo(tx.Snapshot, v); len(used) > 0 {
+		if used := pinUsersOf(tx.Snapshot, v).of(v.GetName()); len(used) > 0 {
 			return refuseUsedVolume(tx.Snapshot, msg.GetRef(), used)
 		}
 		if store.IsMoving(v, tx.Now()) {
@@ -414,44 +418,4 @@ func volumeNames(names []string) string {
 		return "volume " + names[0]
 	}
 	return "volumes " + strings.Join(names, ", ")
-}
-
-// servicesPinnedTo returns the services whose tasks need a pinned volume, by name. A service that is being
-// removed counts until its tasks have ended.
-func servicesPinnedTo(snap *store.Snapshot, v *modelv1.Volume) (names []string) {
-	for svc := range snap.Services() {
-		if !svc.GetRemoving() && needsPinned(snap, svc, v.GetName()) || runsWith(snap, svc, idOf(v.GetId())) {
-			names = append(names, svc.GetSpec().GetName())
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// needsPinned reports whether a slot of the service has the pinned volume.
-func needsPinned(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
-	tpl := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
-	if followsPin(snap, svc, name) {
-		return true
-	}
-	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), volumespec.IsPinned) {
-		return false
-	}
-	for slot := range lookup.Slots(snap, svc) {
-		volumes, err := placeholder.PinnedVolumes(tpl, svc, slot)
-		if err != nil || slices.ContainsFunc(volumes, func(v placeholder.PinnedVolume) bool { return v.Name == name }) {
-			return true // a name that this version cannot read may be this one
-		}
-	}
-	return false
-}
-
-// runsWith reports whether a task of the service that has not ended uses the pinned volume.
-func runsWith(snap *store.Snapshot, svc *modelv1.Service, volume id.ID) bool {
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
-		if !t.Terminal() && slices.Contains(t.Volumes, volume) {
-			return true
-		}
-	}
-	return false
 }
