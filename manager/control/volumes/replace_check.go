@@ -172,7 +172,7 @@ func (r *replacement) warnings(snap *store.Snapshot) (warnings []string) {
 					service, display.NodeName(r.node), c, constraintRemoval(snap, service, c)))
 			}
 			if lookup.SlotCount(svc) == 0 {
-				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it after the restore with: ctl service scale %[1]s=1", service))
+				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it after the restore with: ctl service scale %[1]s=REPLICAS", service))
 			}
 		}
 	}

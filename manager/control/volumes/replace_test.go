@@ -182,7 +182,7 @@ func TestARestoreOnTheSameNodeNeedsAStoppedServiceAndKeepsItsData(t *testing.T) 
 		w.IgnoresStops = true
 		w.scale(0)
 		w.wantAwaited("of service db to stop")
-		if got := fmt.Sprint(w.mustReplace(dryRun).GetWarnings()); !strings.Contains(got, "--constraint-rm") || !strings.Contains(got, "scale db=1") {
+		if got := fmt.Sprint(w.mustReplace(dryRun).GetWarnings()); !strings.Contains(got, "--constraint-rm") || !strings.Contains(got, "scale db=REPLICAS") {
 			w.Errorf("warnings %s, want the constraint and the replicas", got)
 		}
 		w.IgnoresStops = false
