@@ -44,6 +44,8 @@ func TestAServiceWithoutTasksIsListedWithTheVolumesThatItNames(t *testing.T) {
 		"data{{.Task.Slot}}":                 {"data12", "data2"},
 		"data1{{.Task.Slot}}":                {"data12"},
 		"d{{.Task.Slot}}0-{{.Task.Slot}}":    {"d30-3"},
+		"data {{- .Task.Slot}}":              {"data12", "data2"},
+		"{{.Task.Slot}}{{.Task.Slot}}":       nil,
 		"data{{.Task.Slot}}{{.Task.ID}}-any": nil,
 		"{{.Node.Hostname}}-{{.Task.Slot}}":  {"dev01-3"},
 	} {

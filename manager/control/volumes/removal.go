@@ -11,10 +11,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/phrase"
-	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -83,47 +79,6 @@ func (s *Server) nodeHasData(ctx context.Context, v *modelv1.Volume) (exists, an
 	return slices.ContainsFunc(resp.GetVolumes(), func(found *modelv1.NodeVolume) bool {
 		return bytes.Equal(found.GetId(), v.GetId()) || !v.GetUsed() && len(found.GetId()) == 0 // the first task writes the id
 	}), err == nil
-}
-
-func isLive(snap *store.Snapshot, task []byte) bool {
-	t := snap.Task(idOf(task))
-	return t != nil && !t.Terminal()
-}
-
-// checkUnused returns an error if a service needs a volume. A service does not need the copy of an ended task whose successor
-// runs on another node.
-func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
-	name, tasks := v.GetVolume().GetName(), v.GetVolume().GetTasks()
-	if len(v.GetServices()) == 0 {
-		return nil
-	}
-	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
-	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
-		return refuseUsedVolume(snap, ref, v.GetServices())
-	}
-	awaited := proto.CloneOf(v.GetVolume())
-	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
-	rest := &controlv1.VolumeView{Volume: awaited, Node: v.GetNode()}
-	addUsers(snap, rest)
-	services := rest.GetServices()
-	if len(services) == 0 {
-		return nil
-	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a later task on node %s gets its data", phrase.VolumeInUse(name, display.ServiceNames(services)), v.GetNodeName()),
-		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
-}
-
-// runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.
-func runsElsewhere(snap *store.Snapshot, ended *store.Task) bool {
-	if ended == nil || ended.Slot == 0 {
-		return false
-	}
-	for t := range snap.TasksByService(ended.Service) {
-		if t.Slot == ended.Slot && t.Node != ended.Node && t.Desired == taskstate.Running && t.Observed == taskstate.Running {
-			return true
-		}
-	}
-	return false
 }
 
 // deleteVolume deletes a volume that no task uses on its node, and then the record of a pinned one.

@@ -1,8 +1,13 @@
 package volumes_test
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -42,6 +47,103 @@ func TestOnlyTheVolumesOfExistingSlotsAreInUse(t *testing.T) {
 			t.Errorf("%s: the removal of the volume that no slot has: %v", kind, err)
 		}
 	}
+}
+
+// twoSlots returns a swarm in which the service db runs with the volumes db-1 and db-2 of dev01. Its tasks do not stop until
+// the test clears IgnoresStops. kind is "option pin", "pinned without the option" or "no pin".
+func twoSlots(t *testing.T, kind string) pinWorld {
+	w, req := newPinWorld(t), plainService("db-{{.Task.Slot}}", 2, "node.hostname==dev01")
+	w.upgrade()
+	w.nodes[1] = []*modelv1.NodeVolume{{Name: "db-1"}, {Name: "db-2"}}
+	places := "dev01 dev01"
+	if kind != "no pin" {
+		places = "dev01* dev01*"
+		d := &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: 3, WireguardKey: []byte{1}, Volumes: map[string][]byte{}}
+		for i, v := range w.nodes[1] {
+			v.Id = num(byte(91 + i)).Bytes()
+			d.Volumes[v.GetName()] = v.GetId()
+			w.PutVolume(byte(91+i), v.GetName(), 1, false)
+		}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
+	}
+	if kind == "option pin" {
+		req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+	}
+	w.Create(req)
+	w.wantPlaces(places)
+	for task := range w.Snapshot().Tasks() {
+		w.nodes[1][task.Slot-1].Tasks = [][]byte{task.ID.Bytes()}
+	}
+	w.IgnoresStops = true
+	return w
+}
+
+// removeWhile requests the removal of a volume, and calls meanwhile when the request has waited for ten seconds.
+func (w pinWorld) removeWhile(name string, meanwhile func()) error {
+	w.Helper()
+	result := make(chan error, 1)
+	go func() { result <- w.removeVolume(name) }()
+	w.Pass(10 * time.Second)
+	synctest.Wait()
+	if len(result) > 0 {
+		w.Fatalf("the removal of %s has not waited: %v", name, <-result)
+	}
+	meanwhile()
+	return <-result
+}
+
+func (w pinWorld) endStoppingTasks() {
+	w.IgnoresStops = false
+	w.Settle(nil)
+}
+
+func TestARemovalWaitsForTheStoppingTaskOfARemovedSlot(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"option pin", "pinned without the option", "no pin"} {
+		synctest.Test(t, func(t *testing.T) {
+			w := twoSlots(t, kind)
+			w.scale(1)
+			w.WantRefusal(w.removeVolume("db-1"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+
+			ctx, stop := context.WithTimeout(w.Ctx(), 10*time.Second)
+			defer stop()
+			_, err := w.RemoveVolume(ctx, &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db-2"})
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm db-2")
+			if ctx.Err() != nil {
+				t.Errorf("%s: the refusal came after the deadline of the request", kind)
+			}
+
+			if err := w.removeWhile("db-2", w.endStoppingTasks); err != nil || len(w.nodes[1]) != 1 {
+				t.Errorf("%s: got %v, and the node has %v; want only db-1", kind, err, w.nodes[1])
+			}
+		})
+	}
+}
+
+func TestARemovalThatHasWaitedDeletesNoOtherData(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := twoSlots(t, "no pin")
+		w.scale(1)
+		err := w.removeWhile("db-2", func() {
+			w.nodes[1][1] = &modelv1.NodeVolume{Name: "db-2", Id: num(99).Bytes()}
+			w.PutVolume(99, "db-2", 1, false)
+		})
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "another command has changed it", "ctl volume ls")
+	})
+}
+
+// Scripts for released versions delete the volumes of the higher slots in this way.
+func TestAServiceWithZeroReplicasKeepsOnlyThePinnedVolumeOfItsFirstSlot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := twoSlots(t, "option pin")
+		w.scale(0)
+		w.WantRefusal(w.removeVolume("db-1"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+		if err := w.removeWhile("db-2", w.endStoppingTasks); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestANewPinFindsTheDataOfSlotsAfterAGap(t *testing.T) {

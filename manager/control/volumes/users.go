@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -46,8 +47,8 @@ func hasPinnedData(snap *store.Snapshot, v *controlv1.VolumeView) bool {
 }
 
 // taskUsers returns the service of each task that its node lists for v. An ended task counts, because its successor may need
-// the data, unless the service does not mount the volume any more, or gets it on another node. needing are the services that
-// need the pinned volume with the name of v, sorted.
+// the data, unless its slot was removed, or the service does not mount the volume any more, or gets it on another node.
+// needing are the services that need the pinned volume with the name of v, sorted.
 func taskUsers(snap *store.Snapshot, v *controlv1.VolumeView, needing []string) (services []string) {
 	name, pinned := v.GetVolume().GetName(), snap.Volume(idOf(v.GetVolume().GetId()))
 	moved := pinned != nil && !bytes.Equal(pinned.GetNode(), v.GetNode())
@@ -60,7 +61,7 @@ func taskUsers(snap *store.Snapshot, v *controlv1.VolumeView, needing []string) 
 		if t.Terminal() {
 			_, needsPin := slices.BinarySearch(needing, service)
 			getsOtherCopy := moved || needsPin && isPinnedElsewhere(snap, v.GetNode(), name)
-			if getsOtherCopy || !mayMount(snap, t.Service, name) {
+			if getsOtherCopy || t.Desired == taskstate.Remove || !mayMount(snap, t.Service, name) {
 				continue
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -255,23 +253,16 @@ func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
 	return refs
 }
 
-// RemoveVolume deletes a volume that no service uses, with its data.
+// RemoveVolume deletes a volume that no service uses, with its data. It waits for tasks with the volume that are stopping.
 func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRequest) (*controlv1.RemoveVolumeResponse, error) {
-	resp, snap := &controlv1.RemoveVolumeResponse{}, s.snapshot()
-	if err := checkNotCluster(snap, "remove", msg.GetRef(), "with version 0.3 or later: ctl volume rm "+msg.GetRef()); err != nil {
+	if err := checkNotCluster(s.snapshot(), "remove", msg.GetRef(), "with version 0.3 or later: ctl volume rm "+msg.GetRef()); err != nil {
 		return nil, err
 	}
-	v, err := s.findVolume(ctx, snap, msg.GetRef())
+	snap, v, err := s.findUnused(ctx, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
 	name := v.GetVolume().GetName()
-	if v.GetFault() != "" {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
-	}
-	if err := checkUnused(snap, msg.GetRef(), v); err != nil {
-		return nil, err
-	}
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, snap.VolumeByName(name))
 	} else if err = s.endMoveTo(ctx, v); err == nil { // the state has no record of this volume, so apply adds none to the audit trail
@@ -280,22 +271,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if err != nil {
 		return nil, err
 	}
-	return resp, s.deleteVolume(ctx, snap, v)
-}
-
-// refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or
-// has lost the mount, uses it until its tasks have ended. The hint repeats ref as the caller has typed it:
-// by the next attempt, another form can mean the volume of another node.
-func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error {
-	name := path.Base(ref)
-	for _, user := range services {
-		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", phrase.VolumeInUse(name, display.ServiceNames(services))),
-				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
-		}
-	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", phrase.VolumeInUse(name, display.ServiceNames(services))),
-		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)
+	return &controlv1.RemoveVolumeResponse{}, s.deleteVolume(ctx, snap, v)
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
@@ -309,8 +285,9 @@ func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVo
 		if v == nil || v.GetRemoving() {
 			return nil
 		}
-		if used := pinUsersOf(tx.Snapshot, v).of(v.GetName()); len(used) > 0 {
-			return refuseUsedVolume(tx.Snapshot, msg.GetRef(), used)
+		view := &controlv1.VolumeView{Volume: &modelv1.NodeVolume{Name: v.GetName(), Id: v.GetId()}, Node: v.GetNode(), Pinned: true}
+		if addUsers(tx.Snapshot, view); len(view.GetServices()) > 0 {
+			return refuseUsedVolume(tx.Snapshot, msg.GetRef(), view)
 		}
 		if store.IsMoving(v, tx.Now()) {
 			return refuseMoving(tx.Snapshot, v)

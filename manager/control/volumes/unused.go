@@ -1,0 +1,149 @@
+package volumes
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/wait"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const (
+	// maxStopWait limits how long a removal waits for stopping tasks. The removal is then refused. It also waits only for
+	// half of the time of its request, so that the caller gets the refusal, or the node has time to delete the data.
+	maxStopWait = time.Minute
+	// stopPoll is the pause between two looks at a volume with stopping tasks.
+	stopPoll = 500 * time.Millisecond
+)
+
+// A lastTasksError refuses the removal of a volume that only tasks use which end without an operator.
+type lastTasksError struct{ error }
+
+func (e lastTasksError) Unwrap() error { return e.error }
+
+// findUnused returns the volume to which ref refers, and the state in which no service uses it. It waits for the last tasks
+// with the volume, and returns an error if the volume must stay.
+func (s *Server) findUnused(ctx context.Context, ref string) (*store.Snapshot, *controlv1.VolumeView, error) {
+	limit := maxStopWait
+	if deadline, has := ctx.Deadline(); has {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	waiting, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	var first *controlv1.VolumeView
+	for {
+		snap := s.snapshot()
+		v, err := s.findVolume(ctx, snap, ref)
+		if err != nil {
+			return nil, nil, err
+		}
+		switch first = cmp.Or(first, v); {
+		case v.GetFault() != "":
+			return nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", v.GetVolume().GetName(), v.GetFault()), faultHint(snap, v))
+		case !isSameCopy(first, v):
+			return nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s was not deleted: another command has changed it in the meantime", ref), "see: ctl volume ls")
+		}
+		err = checkUnused(snap, ref, v)
+		if _, ends := errors.AsType[lastTasksError](err); !ends || !wait.Sleep(waiting, stopPoll) {
+			return snap, v, err
+		}
+	}
+}
+
+// isSameCopy reports whether two views with one name show the same data on the same node.
+func isSameCopy(a, b *controlv1.VolumeView) bool {
+	return bytes.Equal(a.GetNode(), b.GetNode()) && bytes.Equal(a.GetVolume().GetId(), b.GetVolume().GetId()) &&
+		a.GetVolume().GetCreatedAt() == b.GetVolume().GetCreatedAt()
+}
+
+func isLive(snap *store.Snapshot, task []byte) bool {
+	t := snap.Task(idOf(task))
+	return t != nil && !t.Terminal()
+}
+
+// checkUnused returns an error if a service needs a volume. A service does not need the copy of an ended task whose successor
+// runs on another node.
+func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
+	name, tasks := v.GetVolume().GetName(), v.GetVolume().GetTasks()
+	if len(v.GetServices()) == 0 {
+		return nil
+	}
+	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
+	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
+		return refuseUsedVolume(snap, ref, v)
+	}
+	awaited := proto.CloneOf(v.GetVolume())
+	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
+	rest := &controlv1.VolumeView{Volume: awaited, Node: v.GetNode()}
+	addUsers(snap, rest)
+	services := rest.GetServices()
+	if len(services) == 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a later task on node %s gets its data", phrase.VolumeInUse(name, display.ServiceNames(services)), v.GetNodeName()),
+		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
+}
+
+// runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.
+func runsElsewhere(snap *store.Snapshot, ended *store.Task) bool {
+	if ended == nil || ended.Slot == 0 {
+		return false
+	}
+	for t := range snap.TasksByService(ended.Service) {
+		if t.Slot == ended.Slot && t.Node != ended.Node && t.Desired == taskstate.Running && t.Observed == taskstate.Running {
+			return true
+		}
+	}
+	return false
+}
+
+// refuseUsedVolume returns the error for the removal of a volume that services use. It is a lastTasksError if no service keeps
+// the volume. Its hint repeats ref as the caller has typed it: by the next attempt, another form can mean the volume of
+// another node.
+func refuseUsedVolume(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
+	inUse := phrase.VolumeInUse(v.GetVolume().GetName(), display.ServiceNames(v.GetServices()))
+	for _, user := range v.GetServices() {
+		if x, held := snap.Holder(store.ClaimServiceName, user); held && keepsVolume(snap, snap.Service(x), v) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", inUse),
+				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
+		}
+	}
+	return lastTasksError{rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", inUse),
+		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)}
+}
+
+// keepsVolume reports whether a service that uses v does so for another reason than tasks that are about to end.
+func keepsVolume(snap *store.Snapshot, svc *modelv1.Service, v *controlv1.VolumeView) bool {
+	name, stopping := v.GetVolume().GetName(), false
+	if !mayMount(snap, idOf(svc.GetId()), name) {
+		return false
+	}
+	for t := range snap.TasksByService(idOf(svc.GetId())) {
+		if t.Terminal() || !hasVolume(t, v.GetVolume()) {
+			continue
+		}
+		if !isMeantToStop(snap, t) {
+			return true
+		}
+		stopping = true
+	}
+	return !stopping || hasPinnedData(snap, v) && needsPinned(snap, svc, name)
+}
+
+// hasVolume reports whether the managers have given v to t, or the node of v lists t.
+func hasVolume(t *store.Task, v *modelv1.NodeVolume) bool {
+	return slices.Contains(t.Volumes, idOf(v.GetId())) || slices.ContainsFunc(v.GetTasks(), func(task []byte) bool { return idOf(task) == t.ID })
+}
