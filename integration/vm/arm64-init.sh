@@ -35,8 +35,8 @@ ctl daemon >/var/log/daemon.log 2>&1 &
 TRIES=100 must 'the daemon starts' 'grep serving /var/log/registry.log && test -S /run/skep/ctl.sock'
 must 'creates a swarm' "ctl swarm init --advertise-addr 10.99.0.11 && ctl version --format '{{.Client.Arch}}' | grep -x arm64"
 must 'creates a server with three published ports, and a client' "ctl network create shop &&
-	ctl service create -q -d --name web --network shop --publish 8080:80 --publish published=8081,target=80,from=10.99.0.1 \
-		--publish published=8082,target=80,from=10.99.0.2 $image httpd -f -p 80 -h /etc &&
+	ctl service create -q -d --name web --network shop --publish 8080:80 --publish published=8081,target=81,from=10.99.0.1 \
+		--publish published=8082,target=82,from=10.99.0.2 $image sh -c 'for port in 80 81 82; do httpd -p \$port -h /etc; done; exec sleep 1d' &&
 	ctl service create -q -d --name client --network shop --limit-memory 64M $image sleep 1d"
 TRIES=100 must 'both services run' '[ $(ctl service ls | tee /dev/stderr | grep -c " 1/1 ") = 2 ]'
 must 'a container has seccomp and its memory limit' "ctl exec client.1 sh -c 'uname -m | grep -x aarch64 && grep ^Seccomp:.2 /proc/1/status && grep -x 67108864 /sys/fs/cgroup/memory.max'"

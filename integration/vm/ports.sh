@@ -15,10 +15,10 @@ add_clients() {
 }
 
 publish_ports() {
-	local clients=from=10.99.0.1,from=fd99::1,from=192.0.2.0/24 server="--stop-grace-period 1s alpine httpd -f -p '[::]:80' -h /etc"
+	local clients=from=10.99.0.1,from=fd99::1,from=192.0.2.0/24 server="--stop-grace-period 1s alpine sh -c 'for port in 80 81 82; do httpd -p [::]:\$port -h /etc; done; exec sleep 1d'"
 	must 'publishes an open port, two limited ports and a loopback port' "ctl network create shop &&
-		ctl service create -q -d --name web --network shop --publish 8080:80 --publish published=5432,target=80,$clients \
-			--publish published=9187,target=80,from=127.0.0.1 $server &&
+		ctl service create -q -d --name web --network shop --publish 8080:80 --publish published=5432,target=81,$clients \
+			--publish published=9187,target=82,from=127.0.0.1 $server &&
 		ctl service create -q -d --name direct --publish published=6379,target=80,mode=host,$clients $server &&
 		ctl service create -q -d --name client --network shop --user 65534 --limit-memory 64M --stop-grace-period 1s alpine sleep 1d"
 }
