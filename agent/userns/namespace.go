@@ -97,6 +97,9 @@ func Delete(path string) error {
 // ErrNoMapping is the error for a file system whose owners the kernel cannot map, such as NFS.
 var ErrNoMapping = errors.New("its file system cannot map owners")
 
+// ErrOldKernel is the error for a kernel that cannot map the owners of the files of a container, on any file system.
+var ErrOldKernel = errors.New("the kernel cannot map the owners of files: want Linux 5.19 or later")
+
 // CheckMapping returns nil if the kernel can mount source with the ids of a user namespace. recursive includes the mounts
 // below source. It mounts nothing.
 func CheckMapping(source, namespace string, recursive bool) error {
@@ -115,7 +118,7 @@ func CheckMapping(source, namespace string, recursive bool) error {
 	}
 	defer func() { _ = unix.Close(tree) }()
 	err = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|below, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ns.Fd())})
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOSYS) { // see mount_setattr(2)
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPERM) { // see mount_setattr(2)
 		return ErrNoMapping
 	}
 	return err
@@ -125,7 +128,10 @@ func CheckMapping(source, namespace string, recursive bool) error {
 func Probe(pool Pool, dir string) error {
 	ids := idmap.Map{{Host: pool.First, Size: LowIDs}}
 	return withNamespaces(ids, creatorOf(ids), func(namespaces string) error {
-		if err := CheckMapping(dir, filepath.Join(namespaces, "user"), false); err != nil {
+		switch err := CheckMapping(dir, filepath.Join(namespaces, "user"), false); {
+		case errors.Is(err, unix.ENOSYS):
+			return ErrOldKernel
+		case err != nil:
 			return fmt.Errorf("%s: %w", dir, err)
 		}
 		return nil

@@ -3,7 +3,9 @@ package userns
 import (
 	"errors"
 	"path/filepath"
+	"runtime"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -71,5 +73,23 @@ func TestTheProbeNamesAFileSystemWithoutMapping(t *testing.T) {
 	}
 	if err := Probe(DefaultPool, "/proc"); !errors.Is(err, ErrNoMapping) || err.Error() != "/proc: its file system cannot map owners" {
 		t.Errorf("got %v for /proc", err)
+	}
+}
+
+func TestTheProbeNamesAKernelWithoutMapping(t *testing.T) {
+	testenv.Need(t, testenv.Root)
+	runtime.LockOSThread() // for ever: the thread ends with the test, and its filter with it
+	withoutMountSetattr := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_MOUNT_SETATTR, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.ENOSYS)},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
+	}
+	program := unix.SockFprog{Len: uint16(len(withoutMountSetattr)), Filter: &withoutMountSetattr[0]}
+	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
+		t.Fatal(errno)
+	}
+	if err := Probe(DefaultPool, t.TempDir()); !errors.Is(err, ErrOldKernel) {
+		t.Errorf("got %v, want %v", err, ErrOldKernel)
 	}
 }
