@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 
 	"github.com/vishvananda/netlink"
@@ -16,13 +17,17 @@ import (
 )
 
 // Fault returns why this host cannot connect containers to networks, in one sentence. It returns
-// nil if it can, with or without encryption. It tries the links and rules in a network namespace of
-// their own, so the host stays as it is.
+// nil if it can, with or without encryption. It tries the sysctls, links and rules in a network
+// namespace of their own, so the host stays as it is.
 func Fault(ctx context.Context) error {
 	if _, err := exec.LookPath("nft"); err != nil {
 		return errors.New("the program nft is missing: install the package nftables")
 	}
 	return netns.DoNew(func() error {
+		// netns.SetSysctl would not write, if the namespace has inherited this value from the host.
+		if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
+			return fmt.Errorf("the host does not allow the sysctls of a network: %w", err)
+		}
 		k, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return fmt.Errorf("open netlink: %w", err)
