@@ -3,7 +3,8 @@
 // [Problems] and [DenyingInput] need root but no daemon, and change nothing. They look at the network namespace of the calling
 // thread. The packages nftables and firewalld read the rules, and make the changes that need no operator.
 //
-// Invariant: a port counts as closed only if the rules refuse each source. A rule that cannot be evaluated may open it.
+// Invariant: a port counts as closed only if the rules refuse each source. A rule that cannot be evaluated may open it, and
+// the port then counts as restricted.
 package firewall
 
 import (
@@ -11,13 +12,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
-	"strings"
 
 	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/plan"
-	"github.com/skep-project/skep/internal/shell"
 )
 
 // A Port is a port of the host that other nodes must reach.
@@ -36,6 +34,8 @@ type Kind int
 const (
 	// ClosedPorts means that other nodes cannot reach some ports. That does not harm a swarm of one node.
 	ClosedPorts Kind = iota + 1
+	// RestrictedPorts means that only some machines can reach some ports. That is correct if they include all other nodes.
+	RestrictedPorts
 	// ContainersBlocked means that containers do not reach other machines, or that published ports do not answer.
 	ContainersBlocked
 	// RuleDoesNotHold means that a rule of the operator does not protect published ports.
@@ -47,12 +47,16 @@ type Problem struct {
 	Kind Kind
 	// Text is one sentence without a final period.
 	Text string
-	// Fix is one command line in the syntax of that firewall. It is empty if no command helps.
+	// Fix is one command line in the syntax of that firewall. It is empty if no command helps. For RestrictedPorts, the operator must
+	// replace the word NODE_IP in it.
 	Fix string
+	// Ports are those that are closed or restricted.
+	Ports []Port
 }
 
 // Problems returns the problems of all firewalls. address is the one at which other nodes reach this host. If it is zero, or no link
-// has it, a port counts as closed only if it is closed on all links. With an error, Problems also returns what it has found.
+// has it, a port counts as closed only if it is closed on all links, and as restricted if it is closed on some. With an error,
+// Problems also returns what it has found.
 func Problems(ctx context.Context, address netip.Addr, ports []Port) ([]Problem, error) {
 	config, configErr := firewalld.Read(ctx)
 	filters, filtersErr := nftables.ReadInputFilters(ctx)
@@ -62,9 +66,7 @@ func Problems(ctx context.Context, address netip.Addr, ports []Port) ([]Problem,
 	}
 	var problems []Problem
 	for _, f := range filters {
-		if closed := closedPorts(f, arrivals, ports); len(closed) > 0 {
-			problems = append(problems, closedProblem(f, closed, zoneOption(config, arrivals)))
-		}
+		problems = append(problems, input{f, config, arrivals}.problems(ports)...)
 	}
 	report, reportErr := nftables.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(ctx)
 	problems = append(problems, forwardProblems(report.Findings)...)
@@ -93,45 +95,6 @@ func DenyingInput(ctx context.Context) (string, error) {
 		}
 	}
 	return "", err
-}
-
-// closedPorts returns the ports that a filter refuses, wherever the connection arrives.
-func closedPorts(f *nftables.InputFilter, arrivals []nftables.Connection, ports []Port) []Port {
-	return slices.DeleteFunc(slices.Clone(ports), func(p Port) bool {
-		return slices.ContainsFunc(arrivals, func(c nftables.Connection) bool {
-			c.Protocol, c.Port = p.Protocol, p.Number
-			return !f.Refuses(c)
-		})
-	})
-}
-
-// closedProblem names the closed ports of a filter. zone is the result of zoneOption.
-func closedProblem(f *nftables.InputFilter, closed []Port, zone string) Problem {
-	var names, commands []string
-	for _, p := range closed {
-		names = append(names, p.String())
-		switch f.Program {
-		case "ufw":
-			commands = append(commands, "ufw allow "+p.String())
-		case "iptables":
-			program := map[string]string{"ip": "iptables", "ip6": "ip6tables"}[f.Chain.Family]
-			if f.Chain.Legacy != "" {
-				program = f.Chain.Legacy
-			}
-			commands = append(commands, fmt.Sprintf("%s -I INPUT -p %s --dport %d -j ACCEPT", program, p.Protocol, p.Number))
-		case "nftables":
-			commands = append(commands, fmt.Sprintf("nft insert rule %s %s %s %s dport %d accept",
-				f.Chain.Family, shell.Quote(f.Chain.Table), shell.Quote(f.Chain.Name), p.Protocol, p.Number))
-		}
-	}
-	text := fmt.Sprintf("%s does not let other machines connect to %s", f.Program, strings.Join(names, ", "))
-	switch f.Program {
-	case "firewalld":
-		commands = []string{nowAndPermanently(zone + "--add-port=" + strings.Join(names, " --add-port="))}
-	case "iptables", "nftables":
-		text += fmt.Sprintf(" (%s); also add the rules to the file that the host loads at boot", f.Chain)
-	}
-	return Problem{Kind: ClosedPorts, Text: text, Fix: strings.Join(commands, " && ")}
 }
 
 // forwardProblems returns what the daemon cannot correct in the chains for forwarded packets.

@@ -58,14 +58,12 @@ func TestClosedPortsAreNamedAndTheFixOpensThem(t *testing.T) {
 		{"verdict maps", nft(`ct state vmap { established : accept, invalid : drop }; iifname vmap { "lo" : accept, "eth0" : jump closed }`), both, "nftables"},
 		{"sets", nft("policy drop; tcp dport { 22, 2000-2376, 2378-3000 } accept; meta l4proto { tcp, udp } th dport { 53, 51820 } accept"), "2377/tcp", "nftables"},
 		{"intervals", nft("policy drop; tcp dport { 22, 2377-2400 } accept; udp dport 51821-52000 accept"), "51820/udp", "nftables"},
-		{"some sources", nft("policy drop; ip saddr 10.99.0.0/24 accept"), "", "nftables"},
 		{"one closed port", nft("ip saddr 192.0.2.1 drop; tcp dport 2377 counter goto closed"), "2377/tcp", ""},
 		{"a bridge for containers", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0; " + nft(`policy drop; iifname "docker*" accept`), both, "nftables"},
-		{"a private link", "ip link add eth1 up type veth; ip address add 172.17.0.1/16 dev eth1; " + nft("policy drop; iifname eth1 accept"), "", "nftables"},
 		{"only IPv6", "nft 'table ip6 filter { chain input { type filter hook input priority 0; policy drop; }; }'", "", ""},
 		{"iptables", iptables("nft", standard+"-A INPUT -p udp -m multiport --dports 53,51000:52000 -j ACCEPT"), "2377/tcp", "iptables"},
-		{"legacy iptables", iptables("legacy", standard+"-A INPUT -p tcp ! --dport 22 --syn -j ACCEPT"), "51820/udp", "iptables"},
-		{"an allow list", iptables("nft", "-N own; -A INPUT -j own; -A own -m addrtype --dst-type LOCAL -j RETURN; -A own -j DROP"), "", ""},
+		{"legacy iptables", iptables("legacy", standard+"-A INPUT -p tcp ! --dport 1:1024 -j ACCEPT"), "51820/udp", "iptables"},
+		{"a chain that returns", iptables("nft", "-N own; -A INPUT -j own; -A own -m addrtype --dst-type LOCAL -j RETURN; -A own -j DROP"), "", ""},
 	} {
 		host := lan.ConnectHost(uint32(i))
 		runIn(t, host, tt.script)
@@ -94,6 +92,80 @@ func TestClosedPortsAreNamedAndTheFixOpensThem(t *testing.T) {
 		if strings.Contains(tt.closed, "tcp") {
 			must(t, connect(t.Context(), lan.Outside, host, fmt.Sprintf("10.99.0.%d:2377", 10+i)))
 		}
+	}
+}
+
+func TestPortsForSomeSourcesOrLinksAreNamedAndTheFixAdmitsOnlyOneNode(t *testing.T) {
+	testenv.Need(t, "iptables-nft", "iptables", "ip")
+	nft := func(rules string) string {
+		return "nft 'table inet filter { chain input { type filter hook input priority 0; " + rules + "; }; }'"
+	}
+	lan := networktest.NewLAN(t)
+	node, stranger := lan.ConnectHost(100), lan.ConnectHost(101)
+	for i, script := range []string{
+		nft("ip saddr 192.0.2.5 accept; reject"),
+		nft("ip saddr != 192.0.2.0/24 reject"),
+		nft("tcp dport 2377 ip saddr != { 192.0.2.5, 192.0.2.7 } reject"),
+		nft("ip saddr != 192.0.2.5-192.0.2.9 reject"),
+		"ip link add eth1 up type veth; ip address add 172.17.0.1/16 dev eth1; " + nft("iifname eth1 accept; reject"),
+		"iptables-nft -A INPUT ! -s 192.0.2.5 -p tcp --dport 2377 -j REJECT",
+		"iptables-nft -N nodes; iptables-nft -A INPUT -j nodes; iptables-nft -A nodes -s 192.0.2.5 -j RETURN; iptables-nft -A nodes -j REJECT",
+	} {
+		host, address := lan.ConnectHost(uint32(i)), fmt.Sprintf("10.99.0.%d:2377", 10+i)
+		runIn(t, host, script)
+		var problems []Problem
+		must(t, host.Do(func() (err error) {
+			problems, err = Problems(t.Context(), netip.Addr{}, []Port{{"tcp", 2377}})
+			return err
+		}))
+		if len(problems) != 1 || problems[0].Kind != RestrictedPorts || !strings.Contains(problems[0].Text, "refuses others on eth0 (") {
+			t.Errorf("%s: got %v, want a port that is restricted on eth0", script, problems)
+			continue
+		}
+		runIn(t, host, strings.ReplaceAll(problems[0].Fix, nodeIP, "10.99.0.110"))
+		if err := connect(t.Context(), node, host, address); err != nil {
+			t.Errorf("%s: the node after the fix: %v; want a connection", script, err)
+		}
+		if err := connect(t.Context(), stranger, host, address); err == nil {
+			t.Errorf("%s: a stranger has connected after the fix, want a refusal", script)
+		}
+	}
+}
+
+func TestTheFixOfAFrontEndComesBeforeARuleThatClosesThePort(t *testing.T) {
+	testenv.Need(t, "iptables-nft")
+	ufw := func(chain, rule string) string {
+		return "iptables-nft -P INPUT DROP; iptables-nft -N ufw-before-input; iptables-nft -N ufw-user-input; iptables-nft -A INPUT -j ufw-before-input; " +
+			"iptables-nft -A " + chain + " " + rule + "; iptables-nft -A ufw-before-input -j ufw-user-input"
+	}
+	zones := func(policy, deny string) string {
+		return "nft 'table inet firewalld { chain filter_IN_public_allow { tcp dport 22 accept; }; chain filter_IN_public_deny { " + deny + "; }; " +
+			"chain filter_IN_public { jump filter_IN_public_deny; jump filter_IN_public_allow; reject; }; " +
+			"chain filter_INPUT { type filter hook input priority 10; " + policy + "; goto filter_IN_public; }; }'"
+	}
+	const closing, blocking = "tcp dport 7946 reject", "ip saddr 192.0.2.1 drop"
+	lan := networktest.NewLAN(t)
+	for i, tt := range []struct{ script, fix string }{
+		{ufw("ufw-user-input", "-s 192.0.2.1 -j DROP"), "ufw allow 7946/tcp"},
+		{ufw("ufw-user-input", "-p tcp --dport 7946 -j DROP"), ufwPrepend("7946/tcp")},
+		{ufw("ufw-before-input", "-p tcp --dport 7946 -j DROP"), ""},
+		{zones(blocking, blocking), nowAndPermanently("--add-port=7946/tcp")},
+		{zones(blocking, closing), nowAndPermanently("--add-rich-rule='rule priority=-32768 port port=7946 protocol=tcp accept'")},
+		{zones(closing, blocking), ""},
+	} {
+		host := lan.ConnectHost(uint32(i))
+		runIn(t, host, tt.script)
+		must(t, host.Do(func() error {
+			filters, err := nftables.ReadInputFilters(t.Context())
+			if len(filters) != 1 {
+				return errors.Join(err, fmt.Errorf("%s: got %d filters, want one", tt.script, len(filters)))
+			}
+			got := input{filters[0], &firewalld.Config{DefaultZone: "public"}, []nftables.Connection{{Link: "eth0"}}}.problems([]Port{{"tcp", 7946}})
+			if len(got) != 1 || got[0].Fix != tt.fix {
+				t.Errorf("%s: got %v, want the fix %q", tt.script, got, tt.fix)
+			}
+			return err
+		}))
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/agent/network/firewalld"
-	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/internal/shell"
 )
@@ -23,15 +22,6 @@ var containers = firewalld.RouterLink("/run/skep")
 // nowAndPermanently returns the commands that make a change without a reload, and keep it.
 func nowAndPermanently(options string) string {
 	return "firewall-cmd " + options + " && firewall-cmd --permanent " + options
-}
-
-// zoneOption returns the option of firewall-cmd for the zone in which connections arrive, with a space after it. It is empty for
-// the default zone.
-func zoneOption(c *firewalld.Config, arrivals []nftables.Connection) string {
-	if c == nil || c.ZoneOf(arrivals[0].Link) == c.DefaultZone {
-		return ""
-	}
-	return "--zone=" + shell.Quote(c.ZoneOf(arrivals[0].Link)) + " "
 }
 
 func firewalldProblems(c *firewalld.Config) (problems []Problem) {

@@ -23,6 +23,17 @@ type Connection struct {
 	// Protocol is "tcp" or "udp".
 	Protocol string
 	Port     uint16
+
+	// fromStranger is true if the connection has a source that no rule names. Otherwise it can have any source.
+	fromStranger bool
+}
+
+// sourceMatch returns whether the connection has one of the sources that a rule names.
+func (c Connection) sourceMatch() match {
+	if c.fromStranger {
+		return never
+	}
+	return maybe
 }
 
 // A match says whether a rule selects a connection. That of several conditions is their minimum.
@@ -123,16 +134,31 @@ func (f *InputFilter) recognizeFrontEnd() {
 // Refuses reports whether the filter refuses the connection, whichever source it has.
 func (f *InputFilter) Refuses(c Connection) bool { return f.refuses(c, false) }
 
-// RefusesByDefault is like Refuses, but ignores the rules that accept only some sources or packets.
+// RefusesByDefault is like Refuses, for a source that no rule names. It ignores the rules that select only some packets.
 func (f *InputFilter) RefusesByDefault(c Connection) bool { return f.refuses(c, true) }
 
 func (f *InputFilter) refuses(c Connection, onlyDefault bool) bool {
 	if f.Chain.Family != "inet" && c.IPv6 != (f.Chain.Family == "ip6") {
 		return false
 	}
-	w := walk{chains: f.chains, connection: c, onlyDefault: onlyDefault, known: map[string]outcome{}}
-	o := w.outcomeOf(f.Chain.Name)
+	c.fromStranger = onlyDefault
+	o := f.walkOf(c).outcomeOf(f.Chain.Name)
 	return !o.mayAccept && (f.policyDrop || !o.mayReturn)
+}
+
+// Route returns the chains that the connection can enter. A chain has the value false if none of its rules lets the connection pass, so
+// that a rule at the end of the chain would have no effect.
+func (f *InputFilter) Route(c Connection) map[string]bool {
+	w, passes := f.walkOf(c), map[string]bool{}
+	w.outcomeOf(f.Chain.Name)
+	for chain, o := range w.known {
+		passes[chain] = o.mayReturn
+	}
+	return passes
+}
+
+func (f *InputFilter) walkOf(c Connection) walk {
+	return walk{chains: f.chains, connection: c, known: map[string]outcome{}}
 }
 
 // An outcome is what a chain can do with a connection, besides refusing it.
@@ -140,10 +166,9 @@ type outcome struct{ mayAccept, mayReturn bool }
 
 // A walk follows a connection through the chains of a table, on all ways that it can take.
 type walk struct {
-	chains      map[string][]inputRule
-	connection  Connection
-	onlyDefault bool
-	known       map[string]outcome
+	chains     map[string][]inputRule
+	connection Connection
+	known      map[string]outcome
 }
 
 func (w walk) outcomeOf(chain string) outcome {
@@ -159,7 +184,7 @@ func (w walk) outcomeOf(chain string) outcome {
 func (w walk) follow(rules []inputRule) (o outcome) {
 	for _, rule := range rules {
 		e := rule(w.connection)
-		if e.match == never || e.match == maybe && w.onlyDefault && e.verdict != verdictReturn {
+		if e.match == never || e.match == maybe && w.connection.fromStranger && e.verdict != verdictReturn {
 			continue
 		}
 		continues := false
@@ -208,7 +233,7 @@ func (f *InputFilter) effectOfOptions(words []string, c Connection) effect {
 	for i := 0; i+1 < len(words); i++ {
 		value, condition := words[i+1], always
 		switch words[i] {
-		case "!":
+		case "!", "src": // the latter is the second value of --match-set
 			continue
 		case "-j", "-g":
 			e.verdict = verdictOfTarget(value)
@@ -222,6 +247,8 @@ func (f *InputFilter) effectOfOptions(words []string, c Connection) effect {
 		case "-i":
 			prefix, isWildcard := strings.CutSuffix(value, "+")
 			condition = matchIf(value == c.Link || isWildcard && strings.HasPrefix(c.Link, prefix))
+		case "-s", "--src-range", "--match-set":
+			condition = c.sourceMatch()
 		case "--dport", "--dports":
 			condition = matchIf(listsPort(value, c.Port))
 		case "--ctstate", "--state":

@@ -74,6 +74,7 @@ type registers map[uint32][]byte
 // execute evaluates a rule. An expression that it does not know may match.
 func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effect {
 	e, values := effect{match: always}, registers{}
+	isSource := false // the last value that the rule has loaded is the address of the source, or a prefix of it
 	for _, expression := range expressions {
 		data, condition := attributesOf(expression[unix.NFTA_EXPR_DATA]), always
 		constant := func(attribute uint16) []byte { return attributesOf(data[attribute])[unix.NFTA_DATA_VALUE] }
@@ -84,23 +85,35 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 				condition = maybe
 			}
 		case "meta":
+			isSource = false
 			values[numberOf(data[unix.NFTA_META_DREG])] = c.meta(numberOf(data[unix.NFTA_META_KEY]))
 		case "ct":
+			isSource = false
 			values[numberOf(data[unix.NFTA_CT_DREG])] = newConnection[numberOf(data[unix.NFTA_CT_KEY])]
 		case "payload":
-			values[numberOf(data[unix.NFTA_PAYLOAD_DREG])] = c.payload(
-				numberOf(data[unix.NFTA_PAYLOAD_BASE]), numberOf(data[unix.NFTA_PAYLOAD_OFFSET]), numberOf(data[unix.NFTA_PAYLOAD_LEN]))
+			header, offset := numberOf(data[unix.NFTA_PAYLOAD_BASE]), numberOf(data[unix.NFTA_PAYLOAD_OFFSET])
+			isSource = header == unix.NFT_PAYLOAD_NETWORK_HEADER && offset == inputSourceOffsets[c.family()]
+			values[numberOf(data[unix.NFTA_PAYLOAD_DREG])] = c.payload(header, offset, numberOf(data[unix.NFTA_PAYLOAD_LEN]))
 		case "bitwise":
 			values[numberOf(data[unix.NFTA_BITWISE_DREG])] = masked(
 				values[numberOf(data[unix.NFTA_BITWISE_SREG])], constant(unix.NFTA_BITWISE_MASK), constant(unix.NFTA_BITWISE_XOR))
 		case "cmp":
 			condition = compare(values[numberOf(data[unix.NFTA_CMP_SREG])], numberOf(data[unix.NFTA_CMP_OP]), constant(unix.NFTA_CMP_DATA))
+			if isSource {
+				condition = c.sourceMatch().invertedIf(numberOf(data[unix.NFTA_CMP_OP]) == unix.NFT_CMP_NEQ)
+			}
 		case "range":
 			value := values[numberOf(data[unix.NFTA_RANGE_SREG])]
 			condition = min(compare(value, unix.NFT_CMP_GTE, constant(unix.NFTA_RANGE_FROM_DATA)), compare(value, unix.NFT_CMP_LTE, constant(unix.NFTA_RANGE_TO_DATA)))
+			if isSource {
+				condition = c.sourceMatch()
+			}
 			condition = condition.invertedIf(numberOf(data[unix.NFTA_RANGE_OP]) == unix.NFT_RANGE_NEQ)
 		case "lookup":
 			found := t.lookUp(stringOf(data[unix.NFTA_LOOKUP_SET]), values[numberOf(data[unix.NFTA_LOOKUP_SREG])])
+			if isSource {
+				found.match = c.sourceMatch()
+			}
 			condition = found.match.invertedIf(numberOf(data[unix.NFTA_LOOKUP_FLAGS])&unix.NFT_LOOKUP_F_INV != 0)
 			if register := data[unix.NFTA_LOOKUP_DREG]; register != nil && numberOf(register) == unix.NFT_REG_VERDICT {
 				e.verdict, e.target = found.verdict, found.target
@@ -120,7 +133,7 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 		case "target":
 			e.verdict = verdictOfTarget(stringOf(data[unix.NFTA_TARGET_NAME]))
 		default:
-			condition = maybe
+			condition, isSource = maybe, false
 			clear(values)
 		}
 		if e.match = min(e.match, condition); e.match == never {
@@ -129,6 +142,9 @@ func (t *inputTable) execute(expressions []netns.Attributes, c Connection) effec
 	}
 	return e
 }
+
+// inputSourceOffsets has the offset of the source address in the header of each family.
+var inputSourceOffsets = map[uint8]uint32{unix.NFPROTO_IPV4: 12, unix.NFPROTO_IPV6: 8}
 
 // newConnection contains what connection tracking knows about the first packet: the state "new", and no address translation.
 var newConnection = map[uint32][]byte{unix.NFT_CT_STATE: nl.Uint32Attr(1 << 3), unix.NFT_CT_STATUS: nl.Uint32Attr(0)}

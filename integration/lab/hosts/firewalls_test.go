@@ -157,7 +157,7 @@ END`
 			"iptables -N DOCKER-USER && iptables -A FORWARD -j DOCKER-USER && iptables -P FORWARD DROP && iptables -A INPUT -i lo -j ACCEPT && " +
 				"iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT && iptables -A INPUT -p tcp --dport 9000 -j ACCEPT && iptables -A INPUT -j REJECT",
 			"iptables -A DOCKER-USER -s $stranger -j REJECT && iptables -A DOCKER-USER -d $stranger -j REJECT", "nft flush ruleset"},
-		{"ufw", "ufw", "ufw allow 9000/tcp && ufw --force enable", "ufw route reject from $stranger && ufw route reject to $stranger", "true"},
+		{"ufw", "ufw", "ufw allow 9000/tcp && ufw deny 2377 && ufw deny 51820/udp && ufw --force enable", "ufw route reject from $stranger && ufw route reject to $stranger", "true"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := stage.in(t)
