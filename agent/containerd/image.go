@@ -197,24 +197,3 @@ func checkPlatform(ctx context.Context, img client.Image) error {
 	return taskstate.Reject(fmt.Errorf("image %s is for %s, this node runs %s",
 		shortReference(img.Name()), platforms.Format(about.Platform), platforms.Format(hostPlatform())))
 }
-
-// snapshotter returns the name of the snapshotter to use.
-func (r *Runtime) snapshotter(ctx context.Context) (string, error) {
-	if r.cfg.Snapshotter != "" {
-		return r.cfg.Snapshotter, nil
-	}
-	resp, err := r.client.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1")
-	if err != nil {
-		return "", r.wrapError("choose snapshotter", err)
-	}
-	works := map[string]bool{}
-	for _, p := range resp.Plugins {
-		works[p.ID] = p.InitErr == nil
-	}
-	for _, name := range []string{"overlayfs", "native"} {
-		if works[name] {
-			return name, nil
-		}
-	}
-	return "", fmt.Errorf("containerd at %s has neither the overlayfs nor the native snapshotter", r.cfg.Address)
-}

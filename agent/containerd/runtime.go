@@ -177,6 +177,8 @@ type Runtime struct {
 	warnedOld  sync.Once       // about a containerd that ignores syncLayers
 	former     []formerProcess // found before this runtime starts any
 
+	chosenSnapshotter atomic.Pointer[string] // see snapshotter
+
 	// These are for the snapshots of volumes.
 	gate     freezer.Gate // by container, and by volumeKeys
 	claims   snapshot.Claims
