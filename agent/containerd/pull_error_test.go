@@ -74,9 +74,12 @@ func TestErrorsOfTLSNameTheHostsFile(t *testing.T) {
 	foreign.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
 	foreign.StartTLS()
 	t.Cleanup(foreign.Close)
-	for server, setting := range map[string]string{"https://" + plain: `server = "http://` + plain + `"`, foreign.URL: `ca = "FILE"`} {
+	for server, advice := range map[string]string{
+		"https://" + plain: `write server = "http://` + plain + `"`,
+		foreign.URL:        `add it to the system and restart the daemon, or write ca = "FILE"`,
+	} {
 		containerdtest.Alias(t, hostsDir, "own.test:5000", server)
-		want := "write " + setting + " into /etc/containerd/certs.d/own.test:5000/hosts.toml on each node"
+		want := advice + " into /etc/containerd/certs.d/own.test:5000/hosts.toml on each node"
 		if _, err := r.ResolveImage(t.Context(), "own.test:5000/app:1", nil); !strings.HasSuffix(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want the hint %q", err, want)
 		}
