@@ -47,7 +47,7 @@ func forHostProblems(selects func(*modelv1.HostProblem) bool, text string, row R
 				names, evidence = append(names, p.GetCheck()), append(evidence, p.GetCheck()+": "+p.GetMessage())
 			}
 		}
-		return Details{Text: text + ": " + strings.Join(names, ", "), Evidence: evidence, Command: "ctl host check", OnHost: true}
+		return Details{Text: text + ": " + strings.Join(slices.Compact(names), ", "), Evidence: evidence, Command: "ctl host check", OnHost: true}
 	}
 	return &row
 }

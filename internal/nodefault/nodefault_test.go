@@ -136,3 +136,15 @@ func TestANodeWithoutAKnownNameIsNamedByItsID(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestACheckWithTwoProblemsIsNamedOnce(t *testing.T) {
+	t.Parallel()
+	n := &modelv1.Node{Description: &modelv1.NodeDescription{HostProblems: []*modelv1.HostProblem{
+		{Check: "firewall", Broken: true}, {Check: "routing", Broken: true, Message: "a"}, {Check: "routing", Broken: true, Message: "b"},
+	}}}
+	faults := nodefault.Of(nodefault.Input{Node: n})
+	f := faults[slices.IndexFunc(faults, func(f nodefault.Fault) bool { return f.Code == nodefault.HostCheckFailed })]
+	if !strings.HasSuffix(f.Text, ": firewall, routing") || len(f.Evidence) != 3 {
+		t.Errorf("got %q with the evidence %q, want each check once and all three problems", f.Text, f.Evidence)
+	}
+}
