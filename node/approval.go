@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -68,6 +69,23 @@ func (n *Node) currentWait() pendingJoin {
 // errAlreadyAccepted ends a repeated join with a token by which this node has been accepted since
 // its daemon started.
 var errAlreadyAccepted = errors.New("this node was already accepted")
+
+// beginJoin calls tryJoin for a command, whose context is caller. The attempt outlasts an interrupted command, so the state of the node
+// shows the attempt, and then its error if the command has not received it.
+func (n *Node) beginJoin(ctx, caller context.Context, token ca.Token, req *localv1.JoinRequest) error {
+	if n.currentWait().on != nil { // the state describes the wait for an operator
+		return n.tryJoin(ctx, token, req)
+	}
+	n.set(localv1.State_STATE_PENDING, nil, fmt.Errorf("waiting for a manager at %s to let this node join", strings.Join(req.GetRemotes(), ", ")))
+	err := n.tryJoin(ctx, token, req)
+	if err != nil && n.currentWait().on == nil {
+		if caller.Err() != nil {
+			n.joinFailure = err
+		}
+		n.set(localv1.State_STATE_INACTIVE, nil, n.joinFailure) // before the caller of the command reads the state
+	}
+	return err
+}
 
 // tryJoin requests a certificate once and records the result.
 func (n *Node) tryJoin(ctx context.Context, token ca.Token, req *localv1.JoinRequest) error {

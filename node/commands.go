@@ -53,20 +53,19 @@ func (n *Node) submit(ctx context.Context, c command) error {
 // run loads the identity and runs the node as a member, or waits for one, until ctx
 // ends.
 func (n *Node) run(ctx context.Context) error {
-	var refused error // why the managers rejected this node after it had waited
 	for ctx.Err() == nil {
 		id, err := n.keys.Load()
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			if req := n.savedJoin(ctx); req != nil {
-				if refused = n.awaitAcceptance(ctx, req); refused != nil {
-					n.cfg.Log.LogAttrs(ctx, slog.LevelError, "the managers rejected this node", slog.Any("err", refused))
+				if n.joinFailure = n.awaitAcceptance(ctx, req); n.joinFailure != nil {
+					n.cfg.Log.LogAttrs(ctx, slog.LevelError, "the managers rejected this node", slog.Any("err", n.joinFailure))
 				}
 				continue
 			}
-			n.set(localv1.State_STATE_INACTIVE, nil, refused)
+			n.set(localv1.State_STATE_INACTIVE, nil, n.joinFailure)
+			n.joinFailure = nil
 			n.nextCommand(ctx)
-			refused = nil
 			continue
 		case errors.Is(err, keystore.ErrLocked):
 			n.waitForUnlock(ctx)

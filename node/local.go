@@ -107,6 +107,7 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 	if len(req.GetRemotes()) == 0 {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "join: the address of a manager is missing")
 	}
+	caller := ctx
 	returns := false // written by before; read only after submit has succeeded
 	c := command{
 		before: func(ctx context.Context, life *member) error {
@@ -123,7 +124,7 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 			if err := l.node.clearState(ctx); err != nil {
 				return err
 			}
-			return l.node.tryJoin(ctx, token, req)
+			return l.node.beginJoin(ctx, caller, token, req)
 		},
 	}
 	err = l.node.submit(ctx, c)

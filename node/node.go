@@ -128,6 +128,8 @@ type Node struct {
 	commands    chan command
 	// containerdSocket is that of the bundled containerd; empty with another runtime.
 	containerdSocket string
+	// joinFailure is why a join has failed without a command that could print it. Only the goroutine of run uses it.
+	joinFailure error
 
 	mu     sync.Mutex // guards the fields below
 	phase  localv1.State
