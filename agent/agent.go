@@ -143,9 +143,9 @@ type Agent struct {
 	trustDigest []byte // see SetTrustDigest
 	// wireguardKeys are the arguments of SetWireGuardKeys.
 	wireguardKeys [2][]byte
-	networkFault  string                 // see SetNetworkFault
-	hostProblems  []*modelv1.HostProblem // see SetHostProblems
-	inputFirewall string                 // see SetInputFirewall
+	networkFault  string                 // see SetHostFindings
+	hostProblems  []*modelv1.HostProblem // see SetHostFindings
+	inputFirewall string                 // see SetHostFindings
 	address       string                 // see SetAddress
 	keptPorts     []string               // see SetKeptPorts
 	subnets, held []string               // see SetFloating

@@ -217,7 +217,7 @@ func TestTheAgentDescribesTheNodeOnlyWhenItKnowsTheHost(t *testing.T) {
 		host.SetDown(true)
 		a, stop := run(t, m.config(node, host.Runtime(m.cluster, node), dir))
 		defer stop()
-		a.SetNetworkFault("no nftables") // also sends a description
+		a.SetHostFindings("no nftables", nil, "") // also sends a description
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if len(m.opens) != 1 || m.host != nil {

@@ -54,29 +54,12 @@ func (a *Agent) SetWireGuardKeys(current, next []byte) {
 	wait.Notify(a.changed)
 }
 
-// SetNetworkFault sends the managers the reason why this host cannot connect containers to networks.
-// An empty reason means that it can, as at the start. SetNetworkFault never blocks.
-func (a *Agent) SetNetworkFault(reason string) {
+// SetHostFindings sends the managers what the checks of this host have found: the reason why it cannot connect containers to networks,
+// the other checks that it does not pass, and the firewall that refuses connections to it by default. All are empty at the start.
+// The caller must not change problems afterwards. SetHostFindings never blocks.
+func (a *Agent) SetHostFindings(networkFault string, problems []*modelv1.HostProblem, inputFirewall string) {
 	a.mu.Lock()
-	a.networkFault = reason
-	a.mu.Unlock()
-	wait.Notify(a.changed)
-}
-
-// SetHostProblems sends the managers the checks that this host does not pass. The caller must not change them afterwards.
-// SetHostProblems never blocks.
-func (a *Agent) SetHostProblems(problems []*modelv1.HostProblem) {
-	a.mu.Lock()
-	a.hostProblems = problems
-	a.mu.Unlock()
-	wait.Notify(a.changed)
-}
-
-// SetInputFirewall sends the managers the name of the firewall that refuses connections to this host by default, or "".
-// SetInputFirewall never blocks.
-func (a *Agent) SetInputFirewall(name string) {
-	a.mu.Lock()
-	a.inputFirewall = name
+	a.networkFault, a.hostProblems, a.inputFirewall = networkFault, problems, inputFirewall
 	a.mu.Unlock()
 	wait.Notify(a.changed)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/agent/hostcheck"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
-	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // hostCheckWait limits how long init and join wait for the checks of the host, which begin with the membership. A check that takes
@@ -26,15 +25,7 @@ func (n *Node) hostSettings() hostcheck.Host {
 
 // reportHost adds the problems of this host to the description of the node.
 func (mem *member) reportHost(found hostcheck.Findings) {
-	mem.agent.SetNetworkFault(found.NetworkFault)
-	mem.agent.SetHostProblems(found.Problems)
-	mem.agent.SetInputFirewall(found.InputFirewall)
-}
-
-// onNetworks passes the network state from the managers to the networks, and the port of its data path to the checks of the host.
-func (mem *member) onNetworks(state *dispatchv1.NetworkState, index uint64) {
-	mem.network.SetState(state, index)
-	mem.host.SetDataPort(uint16(state.GetDataPath().GetPort()))
+	mem.agent.SetHostFindings(found.NetworkFault, found.Problems, found.InputFirewall)
 }
 
 // swarmSettings adds to hostSettings what the node knows about its place in the swarm.
@@ -43,11 +34,11 @@ func (mem *member) swarmSettings() hostcheck.Host {
 	at, m := endpoint{listen: mem.me.Settings.Listen, advertise: mem.me.Settings.Advertise}, mem.manager
 	mem.mu.Unlock()
 	h := mem.node.hostSettings()
-	h.InSwarm, h.Address = true, at.ipv4()
-	if m == nil {
+	h.Address, h.IsWorker = at.ipv4(), m == nil
+	if h.IsWorker {
 		return h // a worker receives the port of the data path only with its first task
 	}
-	_, port, _ := net.SplitHostPort(at.listen) // without a valid port, the checks leave it out
+	_, port, _ := net.SplitHostPort(at.listen) // without a valid port, the checks assume the default
 	if number, err := strconv.ParseUint(port, 10, 16); err == nil {
 		h.ManagerPort = uint16(number)
 	}

@@ -71,13 +71,16 @@ func unified(root string) bool {
 	return err == nil
 }
 
-// CanLimitMemory reports whether the kernel can limit a cgroup's memory. Some kernels start without this controller. root is the mount
+// v1Files has a file for each controller that limits a task. With cgroup v1, the file exists only if the kernel can enforce that limit.
+var v1Files = map[string]string{"memory": "memory.limit_in_bytes", "cpu": "cpu.cfs_quota_us", "pids": "cgroup.procs"}
+
+// CanLimit reports whether the cgroups have the controller "memory", "cpu" or "pids". Some kernels start without one. root is the mount
 // point of the cgroups.
-func CanLimitMemory(root string) bool {
+func CanLimit(root, controller string) bool {
 	if controllers, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil {
-		return slices.Contains(strings.Fields(string(controllers)), "memory")
+		return slices.Contains(strings.Fields(string(controllers)), controller)
 	}
-	_, err := os.Stat(filepath.Join(root, "memory", "memory.limit_in_bytes"))
+	_, err := os.Stat(filepath.Join(root, controller, v1Files[controller]))
 	return err == nil
 }
 

@@ -87,7 +87,7 @@ func withResources(l *modelv1.Limits, root string) oci.SpecOpts {
 func memoryLimits(l *modelv1.Limits, root string) (*specs.LinuxMemory, error) {
 	out := &specs.LinuxMemory{}
 	if n := l.GetMemoryBytes(); n > 0 {
-		if !CanLimitMemory(root) {
+		if !CanLimit(root, "memory") {
 			return nil, errors.New("this node cannot limit memory, because its cgroups have no memory controller; start its kernel with cgroup_enable=memory or omit --limit-memory")
 		}
 		out.Limit = &n

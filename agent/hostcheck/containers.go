@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -56,26 +57,58 @@ func tryNamespaces() error {
 	return err
 }
 
-// checkImages asks the kernel for the file system with which containers share the layers of their images. It mounts nothing.
-func checkImages(context.Context, Host) hostreport.Result {
-	fd, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
-	switch {
+// checkImages tries the file system with which containers share the layers of their images. The daemon makes the same trial when it starts.
+func checkImages(ctx context.Context, h Host) hostreport.Result {
+	const effect = "; each container gets a full copy of its image, which is slow and takes much disk space"
+	switch err := h.tryOverlay(ctx); {
+	case err == nil:
+		return works()
+	case !errors.Is(err, containerd.ErrNoOverlay):
+		return unchecked(fmt.Errorf("try overlayfs: %w", err))
 	case errors.Is(err, unix.ENODEV):
-		return limited("overlayfs", "the kernel does not have this file system, so each container gets a full copy of its image", "modprobe overlay")
-	case err != nil:
-		return unchecked(fmt.Errorf("open the file system overlay: %w", err))
+		return limited("overlayfs", err.Error()+effect, "modprobe overlay && systemctl try-restart skep")
+	default:
+		return limited("overlayfs", err.Error()+effect+"; keep the images on ext4, on XFS with ftype=1 or on Btrfs", "")
 	}
-	_ = unix.Close(fd) // nothing was written
-	return works()
+}
+
+// overlayDir is the directory below the state directory in which the daemon's own containerd has the layers of images.
+const overlayDir = "containerd/root/io.containerd.snapshotter.v1.overlayfs"
+
+// tryOverlay tries overlayfs on the file system that has the images, or that will have them.
+func (h Host) tryOverlay(ctx context.Context) error {
+	if h.Containerd == "" {
+		return containerd.TryOverlay(installdir.Nearest(filepath.Join(h.StateDir, overlayDir)))
+	}
+	ctx, stop := context.WithTimeout(ctx, programTimeout)
+	defer stop()
+	return containerd.TryOverlayOf(ctx, h.Containerd)
 }
 
 func checkMemoryLimits(_ context.Context, h Host) hostreport.Result {
-	if containerd.CanLimitMemory(h.path(cgroupRoot)) {
+	if containerd.CanLimit(h.path(cgroupRoot), "memory") {
 		return works()
 	}
 	const reason = "the cgroups have no memory controller, so the host gets no tasks with a memory limit, and no tasks of teams; " +
 		"boot the kernel with cgroup_enable=memory and without cgroup_disable=memory"
 	return limited("memory limits", reason, h.memoryCgroupCommand())
+}
+
+func checkCPULimits(_ context.Context, h Host) hostreport.Result {
+	return h.checkController("cpu", "CPU limits", "tasks with --limit-cpu")
+}
+
+func checkPidsLimits(_ context.Context, h Host) hostreport.Result {
+	return h.checkController("pids", "process limits", "tasks with --limit-pids and all tasks of teams")
+}
+
+// checkController looks for a controller of the cgroups that each usual kernel has. tasks names those that need it.
+func (h Host) checkController(name, feature, tasks string) hostreport.Result {
+	if containerd.CanLimit(h.path(cgroupRoot), name) {
+		return works()
+	}
+	return limited(feature, fmt.Sprintf("the cgroups have no %[1]s controller, so the host rejects %[2]s; "+
+		"boot the kernel without cgroup_disable=%[1]s, or if the host is a container itself, give it that controller", name, tasks), "")
 }
 
 // memoryCgroupCommand returns the command that turns on the memory controller from the next boot, or "" for an unknown boot loader.
@@ -97,8 +130,8 @@ func (h Host) memoryCgroupCommand() string {
 }
 
 // checkUserNamespaces tries what the kernel must do for "--userns private".
-func checkUserNamespaces(_ context.Context, h Host) hostreport.Result {
-	err := userns.Probe(cmp.Or(h.UsernsIDs, userns.DefaultPool), installdir.Nearest(h.StateDir))
+func checkUserNamespaces(ctx context.Context, h Host) hostreport.Result {
+	err := h.tryUserNamespaces(ctx)
 	if err == nil {
 		return works()
 	}
@@ -107,4 +140,18 @@ func checkUserNamespaces(_ context.Context, h Host) hostreport.Result {
 		command = "echo user.max_user_namespaces=16384 >/etc/sysctl.d/zz-skep.conf && sysctl -p /etc/sysctl.d/zz-skep.conf"
 	}
 	return limited("user namespaces", err.Error()+`; the host gets no tasks with "--userns private"`, command)
+}
+
+// tryUserNamespaces returns why the kernel cannot map the owners of the files of a container, or nil.
+func (h Host) tryUserNamespaces(ctx context.Context) error {
+	if err := userns.Probe(cmp.Or(h.UsernsIDs, userns.DefaultPool), installdir.Nearest(h.StateDir)); err != nil {
+		return err
+	}
+	if errors.Is(h.tryOverlay(ctx), containerd.ErrNoOverlay) {
+		return errors.New("they need overlayfs for the images")
+	}
+	if !containerd.CanMapImages() { // from Linux 5.12 on, only other file systems can
+		return userns.ErrOldKernel
+	}
+	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/agent/network/firewall"
-	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/internal/hostreport"
@@ -14,19 +13,47 @@ import (
 
 // This file reports the firewall rules and routing rules of the host that the daemon cannot work around.
 
-// checkFirewallPorts lists the ports between nodes that a firewall closes. They never become a fault of the node, because a swarm of
-// one node does not need them, and in a larger swarm the managers report the nodes that cannot be reached.
+// checkFirewallPorts lists the ports between nodes that a firewall closes or restricts. They never become a fault of the node, because
+// a swarm of one node does not need them, and in a larger swarm the managers report the nodes that cannot be reached.
 func checkFirewallPorts(ctx context.Context, h Host) ([]hostreport.Result, error) {
-	problems, err := firewall.Problems(ctx, h.Address, h.swarmPorts())
-	return firewallResults(slices.DeleteFunc(problems, func(p firewall.Problem) bool { return p.Kind != firewall.ClosedPorts })), err
+	return h.firewallPortResults(func(ports []firewall.Port) ([]firewall.Problem, error) {
+		problems, err := firewall.Problems(ctx, h.Address, ports)
+		return slices.DeleteFunc(problems, func(p firewall.Problem) bool { return len(p.Ports) == 0 }), err
+	})
 }
 
-// swarmPorts returns the ports of this host to which other nodes connect.
-func (h Host) swarmPorts() (ports []firewall.Port) {
-	if isWorker := h.InSwarm && h.ManagerPort == 0; !isWorker {
+// firewallPortResults returns the results for a firewall that has the problems of problemsOf. A command opens a port of the data path
+// only if the swarm has that port, or if the result says that the port is a guess.
+func (h Host) firewallPortResults(problemsOf func([]firewall.Port) ([]firewall.Problem, error)) ([]hostreport.Result, error) {
+	var ports, dataPorts []firewall.Port
+	if !h.IsWorker {
 		ports = append(ports, firewall.Port{Protocol: "tcp", Number: cmp.Or(h.ManagerPort, defaultManagerPort)})
 	}
-	return append(ports, firewall.Port{Protocol: "udp", Number: cmp.Or(h.DataPort, overlay.WireGuardPort)}, firewall.Port{Protocol: "tcp", Number: volume.MovePort})
+	numbers, isKnown := h.dataPorts()
+	for _, number := range numbers {
+		dataPorts = append(dataPorts, firewall.Port{Protocol: "udp", Number: number})
+	}
+	if len(dataPorts) == 1 {
+		ports = append(ports, dataPorts[0])
+	}
+	problems, err := problemsOf(append(ports, firewall.Port{Protocol: "tcp", Number: volume.MovePort}))
+	for i, p := range problems {
+		if !isKnown && slices.Contains(p.Ports, dataPorts[0]) {
+			problems[i].Text += `; for a swarm without encryption or with another UDP port, run "ctl host check --data-path-port PORT" instead`
+		}
+	}
+	if len(dataPorts) == 1 || err != nil {
+		return firewallResults(problems), err
+	}
+	ofData, err := problemsOf(dataPorts)
+	for _, p := range ofData {
+		if p.Kind == firewall.ClosedPorts && len(p.Ports) == len(dataPorts) { // an open one is probably that of the swarm
+			p.Text += "; " + defaultDataPorts + `, and "ctl host check --worker --data-path-port PORT" prints the command that opens it`
+			p.Fix = ""
+			problems = append(problems, p)
+		}
+	}
+	return firewallResults(problems), err
 }
 
 // checkFirewall lists the rules that block containers, and those that do not protect published ports.
@@ -40,6 +67,8 @@ func firewallResults(problems []firewall.Problem) (results []hostreport.Result) 
 		switch p.Kind {
 		case firewall.ClosedPorts:
 			results = append(results, limited("connections from other nodes", p.Text, p.Fix))
+		case firewall.RestrictedPorts:
+			results = append(results, limited("connections from some machines", p.Text, p.Fix))
 		case firewall.RuleDoesNotHold:
 			results = append(results, limited("a rule of the firewall", p.Text, p.Fix))
 		case firewall.ContainersBlocked:

@@ -7,8 +7,8 @@
 // Package hostreport has the wording of the results. The daemon repairs what it can by itself, so a check reports only what an
 // operator must do.
 //
-// Invariants: a check leaves the host as it is, except that the kernel can load modules. A check does not need a daemon, and does
-// not take what a running daemon uses for a problem. It does not compare versions.
+// Invariants: a check leaves the host as it is, except that the kernel can load modules. It deletes its temporary files. A check does
+// not need a daemon, and does not take what a running daemon uses for a problem. It does not compare versions.
 package hostcheck
 
 import (
@@ -38,13 +38,13 @@ type Host struct {
 	// UsernsIDs are the ids for containers with user namespaces. Zero means userns.DefaultPool.
 	UsernsIDs userns.Pool
 
-	// InSwarm is true if a daemon has filled in the three fields below. Otherwise the checks assume a manager with the default ports.
-	InSwarm bool
 	// Address is the address at which other nodes reach this host. Zero means that it is not known.
 	Address netip.Addr
-	// ManagerPort is the TCP port of the manager. It is zero on a worker.
+	// IsWorker is true if the host does not need the port of a manager.
+	IsWorker bool
+	// ManagerPort is the TCP port of the manager. Zero means the default port.
 	ManagerPort uint16
-	// DataPort is the UDP port of the swarm's data path. Zero means that it is not known.
+	// DataPort is the UDP port of the swarm's data path. Zero means that it is not known, see dataPorts.
 	DataPort uint16
 
 	// root replaces "/" for the files that checks read. Only tests set it.
@@ -59,8 +59,6 @@ type check struct {
 	// list replaces run in a check that can find several problems. With an error, it also returns those that it has found.
 	list  func(context.Context, Host) ([]hostreport.Result, error)
 	scope scope
-	// needsDataPort is true if [Monitor.Run] skips the check while the node does not use a data path. [Monitor.Problems] runs it anyway.
-	needsDataPort bool
 	// anyUser is true if the check also runs without root.
 	anyUser bool
 	// volatile is true if a host that has passed the check can fail it later, without a reboot. A Monitor then keeps repeating it.
@@ -84,18 +82,21 @@ const (
 // checks lists all checks in the order of the output.
 var checks = []check{
 	{name: hostreport.Installation, run: checkInstallation},
+	{name: hostreport.Directories, list: checkDirectories},
 	{name: hostreport.Runtime, run: checkRuntime, scope: monitored},
 	{name: hostreport.Fapolicyd, run: checkFapolicyd, scope: monitored, volatile: true},
 	{name: hostreport.Containers, run: checkContainers, scope: monitored},
 	{name: hostreport.Images, run: checkImages, scope: monitored},
 	{name: hostreport.MemoryLimits, run: checkMemoryLimits, scope: monitored, anyUser: true},
+	{name: hostreport.CPULimits, run: checkCPULimits, scope: monitored, anyUser: true},
+	{name: hostreport.PidsLimits, run: checkPidsLimits, scope: monitored, anyUser: true},
 	{name: hostreport.UserNamespaces, run: checkUserNamespaces, scope: atJoin},
 	{name: hostreport.SELinux, run: checkSELinux, scope: atJoin, anyUser: true},
 	{name: hostreport.FIPS, run: checkFIPS, scope: monitored},
 	{name: hostreport.Networks, run: checkNetworks, scope: monitored, anyUser: true, period: time.Minute},
 	{name: hostreport.Encryption, run: checkEncryption},
 	{name: hostreport.ManagerPort, run: checkManagerPort},
-	{name: hostreport.DataPort, run: checkDataPort, scope: monitored, volatile: true, needsDataPort: true},
+	{name: hostreport.DataPort, list: checkDataPort, scope: atJoin},
 	{name: hostreport.VolumePort, run: checkVolumePort, scope: monitored, volatile: true},
 	{name: hostreport.FirewallPorts, list: checkFirewallPorts, scope: atJoin},
 	{name: hostreport.Firewall, list: checkFirewall, scope: monitored, volatile: true},

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -88,6 +89,21 @@ func TestMemoryLimitsNeedTheMemoryController(t *testing.T) {
 	}
 }
 
+func TestLimitsOfCPUAndProcessesNeedTheirControllers(t *testing.T) {
+	for file, want := range map[string][2]string{
+		"cgroup.controllers=cpu pids":    {"works", "works"},
+		"cgroup.controllers=cpuset pids": {"limited", "works"},
+		"cgroup.controllers=cpu memory":  {"works", "limited"},
+		"cpu/cpu.cfs_quota_us=-1":        {"works", "limited"},
+		"pids/cgroup.procs=1":            {"limited", "works"},
+	} {
+		h := hostWith(t, cgroupRoot+"/"+file)
+		if got := [2]string{string(checkCPULimits(t.Context(), h).Status), string(checkPidsLimits(t.Context(), h).Status)}; got != want {
+			t.Errorf("with %s: got %q for CPU and processes, want %q", file, got, want)
+		}
+	}
+}
+
 func TestAnEnforcingFapolicydNeedsRulesForSkep(t *testing.T) {
 	const runs, rules = "/proc/7/comm=fapolicyd", fapolicydDir + "/compiled.rules=deny_audit perm=execute all : all"
 	for name, h := range map[string]Host{
@@ -161,34 +177,57 @@ func TestTheManualDescribesEachCheck(t *testing.T) {
 	}
 }
 
-func TestATakenDefaultDataPortDoesNotWorkUnlessTheRouterHasAnother(t *testing.T) {
-	h := hostWith(t, "/proc/net/udp=  sl  local_address rem_address\n  7: 00000000:12B5 00000000:0000 07\n 12: 00000000:CA6C 00000000:0000 07")
-	noRouter := func(uint16) bool { return false }
-	wantResult(t, h.dataPortResult("taken", noRouter), "does not work")
-	if r := h.dataPortResult("taken", func(port uint16) bool { return port == 4789 }); r != works() {
-		t.Errorf("a router at port 4789: got %+v, want no problem", r)
+func TestTheDataPortIsThatOfTheSwarmOrTheRouterOrElseADefault(t *testing.T) {
+	h := hostWith(t, "/proc/net/udp=  sl  local_address rem_address\n  7: 00000000:0FA0 00000000:0000 07\n 12: 00000000:CA6C 00000000:0000 07")
+	for _, tt := range []struct {
+		given, ofRouter uint16
+		isWorker        bool
+		want            string
+	}{
+		{5000, 4000, false, "[5000] true"},
+		{0, 4000, true, "[4000] true"},
+		{0, 0, false, "[51820] false"},
+		{0, 0, true, "[51820 4789] false"},
+	} {
+		h.DataPort, h.IsWorker = tt.given, tt.isWorker
+		if got := fmt.Sprint(h.dataPortsWith(func(port uint16) bool { return port == tt.ofRouter })); got != tt.want {
+			t.Errorf("%+v: got %s", tt, got)
+		}
 	}
-	h.InSwarm = true
-	wantResult(t, h.dataPortResult("taken", noRouter), "works without the default port")
-	h.DataPort = 4000
-	wantResult(t, h.dataPortResult("taken", noRouter), "does not work")
 }
 
 func TestOnlyAFirewallThatBlocksContainersDoesNotWork(t *testing.T) {
-	results := firewallResults([]firewall.Problem{{Kind: firewall.ClosedPorts}, {Kind: firewall.ContainersBlocked}, {Kind: firewall.RuleDoesNotHold}})
-	for i, want := range []string{"works without connections", "does not work", "works without a rule"} {
+	results := firewallResults([]firewall.Problem{{Kind: firewall.ClosedPorts}, {Kind: firewall.ContainersBlocked}, {Kind: firewall.RuleDoesNotHold}, {Kind: firewall.RestrictedPorts}})
+	for i, want := range []string{"works without connections", "does not work", "works without a rule", "works without connections from some"} {
 		wantResult(t, results[i], want)
 	}
 }
 
-func TestAWorkerDoesNotNeedTheManagerPort(t *testing.T) {
-	for want, h := range map[string]Host{
-		"[2377/tcp 51820/udp 7946/tcp]": {},
-		"[51820/udp 7946/tcp]":          {InSwarm: true},
-		"[3000/tcp 4789/udp 7946/tcp]":  {InSwarm: true, ManagerPort: 3000, DataPort: 4789},
+func TestTheFixOpensOnlyPortsThatTheHostNeeds(t *testing.T) {
+	for _, tt := range []struct {
+		host Host
+		open uint16
+		// want has the fix of each result, with a star if the result says that the UDP port is a guess.
+		want []string
+	}{
+		{Host{}, 0, []string{"[2377/tcp 51820/udp 7946/tcp]*"}},
+		{Host{}, 51820, []string{"[2377/tcp 7946/tcp]"}},
+		{Host{ManagerPort: 3000, DataPort: 4789}, 0, []string{"[3000/tcp 4789/udp 7946/tcp]"}},
+		{Host{IsWorker: true, DataPort: 4789}, 0, []string{"[4789/udp 7946/tcp]"}},
+		{Host{IsWorker: true}, 0, []string{"[7946/tcp]", "*"}},
+		{Host{IsWorker: true}, 4789, []string{"[7946/tcp]"}},
 	} {
-		if got := fmt.Sprint(h.swarmPorts()); got != want {
-			t.Errorf("got %s, want %s", got, want)
+		tt.host.root = t.TempDir()
+		results, err := tt.host.firewallPortResults(func(ports []firewall.Port) ([]firewall.Problem, error) {
+			closed := slices.DeleteFunc(slices.Clone(ports), func(p firewall.Port) bool { return p.Number == tt.open })
+			return []firewall.Problem{{Kind: firewall.ClosedPorts, Fix: fmt.Sprint(closed), Ports: closed}}, nil
+		})
+		var got []string
+		for _, r := range results {
+			got = append(got, r.Command+strings.Repeat("*", strings.Count(r.Reason, "--data-path-port PORT")))
+		}
+		if must(t, err); !slices.Equal(got, tt.want) {
+			t.Errorf("%+v with port %d open: got %q, want %q", tt.host, tt.open, got, tt.want)
 		}
 	}
 }

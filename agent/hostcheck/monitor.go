@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/skep-project/skep/agent/network/firewall"
@@ -38,7 +37,6 @@ type Monitor struct {
 	tried []chan struct{}
 	// denyingInput is firewall.DenyingInput, except in tests.
 	denyingInput func(context.Context) (string, error)
-	dataPort     atomic.Uint32 // see SetDataPort
 
 	mu            sync.Mutex            // guards the fields below, and orders the calls of onChange
 	results       [][]hostreport.Result // of each check; nil while the host has always passed it
@@ -59,9 +57,6 @@ func newMonitor(h Host, list []check, onChange func(Findings), log *slog.Logger)
 	}
 	return m
 }
-
-// SetDataPort sets the UDP port that the node uses for the data path, or 0 if it has none. The checks use the port from their next run.
-func (m *Monitor) SetDataPort(port uint16) { m.dataPort.Store(uint32(port)) }
 
 // Run runs each monitored check now. It repeats the checks that the host does not pass, and the volatile ones, until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
@@ -84,10 +79,7 @@ func (m *Monitor) repeat(ctx context.Context, i int) {
 	markTried := sync.OnceFunc(func() { close(m.tried[i]) })
 	defer markTried()
 	for {
-		h, results := m.host, passed
-		if h.DataPort = uint16(m.dataPort.Load()); h.DataPort != 0 || !c.needsDataPort {
-			results = c.try(ctx, h)
-		}
+		results := c.try(ctx, m.host)
 		if ctx.Err() != nil {
 			return // the results can be those of the interruption
 		}
@@ -170,9 +162,9 @@ func (m *Monitor) Problems(ctx context.Context, h Host) []hostreport.Result {
 	return slices.Concat(problems...)
 }
 
-// resultsAtJoin runs a check that depends on the swarm or that Run leaves out. For another check, it waits for the results of Run.
+// resultsAtJoin runs a check that Run leaves out. For another check, it waits for the results of Run.
 func (m *Monitor) resultsAtJoin(ctx context.Context, i int, h Host) (results []hostreport.Result, finished bool) {
-	if c := m.checks[i]; c.scope == atJoin || c.needsDataPort {
+	if c := m.checks[i]; c.scope == atJoin {
 		results = c.try(ctx, h)
 		return results, ctx.Err() == nil
 	}

@@ -118,24 +118,6 @@ func TestEachProblemOfACheckIsReportedAlsoAfterAnError(t *testing.T) {
 	})
 }
 
-func TestTheDataPortBecomesAProblemOfTheNodeOnlyWhenTheNodeUsesIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := checks[slices.IndexFunc(checks, func(c check) bool { return c.name == hostreport.DataPort })]
-		c.anyUser, c.run = true, func(_ context.Context, h Host) hostreport.Result { return broken(fmt.Sprint(h.DataPort), "") }
-		var stored []string
-		m := newMonitor(Host{}, []check{c}, func(f Findings) { stored = append(stored, f.Problems[0].GetMessage()) }, slog.New(slog.DiscardHandler))
-		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
-		defer stop()
-		time.AfterFunc(time.Minute, func() {
-			wantResult(t, m.Problems(ctx, Host{DataPort: 4000})[0], "does not work: 4000")
-			m.SetDataPort(4789)
-		})
-		if m.Run(ctx); !slices.Equal(stored, []string{"does not work: 4789"}) {
-			t.Errorf("got %q, want only the problem of port 4789", stored)
-		}
-	})
-}
-
 func TestTheInputFirewallIsReadEveryFiveMinutesAndKeptAfterAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start, runs := time.Now(), 0

@@ -24,31 +24,57 @@ import (
 const defaultManagerPort = 2377
 
 func checkManagerPort(_ context.Context, h Host) hostreport.Result {
-	return h.checkPort("tcp", defaultManagerPort, func(taken string) hostreport.Result {
-		return limited("the default port of managers", taken+`; stop it, or give "ctl swarm init" and "ctl swarm join" another port with --listen-addr`, "")
-	})
-}
-
-func checkDataPort(_ context.Context, h Host) hostreport.Result {
-	return h.checkPort("udp", cmp.Or(h.DataPort, overlay.WireGuardPort), func(taken string) hostreport.Result {
-		return h.dataPortResult(taken, router.New(router.Config{RunDir: h.RunDir}).HasKernelPort)
-	})
-}
-
-// dataPortResult returns the result for a host on which another program has the port of the data path, or the default port if that
-// of the swarm is not known. routerHas reports whether the router of this host has a UDP port.
-func (h Host) dataPortResult(taken string, routerHas func(port uint16) bool) hostreport.Result {
-	const remedy = `stop it, or choose another port for all hosts with --data-path-port of "ctl swarm init" or "ctl swarm update"`
-	unlessOtherPort := taken + ", so containers reach other nodes only if the swarm has another port; " + remedy
-	switch {
-	case h.DataPort != 0:
-		return broken(taken+", so containers do not reach other nodes; "+remedy, "")
-	case slices.ContainsFunc(h.udpPorts(), routerHas):
+	if h.IsWorker {
 		return works()
-	case h.InSwarm: // the daemon repeats the check when it knows the port
-		return limited("the default port of networks", unlessOtherPort, "")
 	}
-	return broken(unlessOtherPort, "")
+	return h.checkPort("tcp", cmp.Or(h.ManagerPort, defaultManagerPort), func(taken string) hostreport.Result {
+		return limited("the port of managers", taken+`; stop it, or give "ctl swarm init" and "ctl swarm join" another port with --listen-addr`, "")
+	})
+}
+
+// dataPorts returns the UDP ports that the data path of the host can have. One port with isKnown false is the default of a new swarm.
+// A worker learns the port only with its first task, so until then its swarm can have the default with or without encryption.
+func (h Host) dataPorts() (ports []uint16, isKnown bool) {
+	return h.dataPortsWith(router.New(router.Config{RunDir: h.RunDir}).HasKernelPort)
+}
+
+// dataPortsWith is dataPorts for a router that has the UDP ports for which routerHas is true.
+func (h Host) dataPortsWith(routerHas func(port uint16) bool) (ports []uint16, isKnown bool) {
+	if h.DataPort != 0 {
+		return []uint16{h.DataPort}, true
+	}
+	open := h.udpPorts()
+	switch i := slices.IndexFunc(open, routerHas); {
+	case i >= 0:
+		return open[i : i+1], true
+	case h.IsWorker:
+		return []uint16{overlay.WireGuardPort, overlay.VXLANPort}, false
+	}
+	return []uint16{overlay.WireGuardPort}, false
+}
+
+// defaultDataPorts explains the result of dataPorts if the port is not known.
+const defaultDataPorts = "a swarm uses UDP port 51820, or 4789 without encryption, unless it has chosen another port"
+
+func checkDataPort(_ context.Context, h Host) (results []hostreport.Result, err error) {
+	const remedy = `; stop it, or choose another port for all hosts with --data-path-port of "ctl swarm init" or "ctl swarm update"`
+	ports, isKnown := h.dataPorts()
+	for _, port := range ports {
+		r := h.checkPort("udp", port, func(taken string) hostreport.Result {
+			unlessOtherPort := taken + ", so containers reach other nodes only if the swarm has another port"
+			switch {
+			case isKnown:
+				return broken(taken+", so containers do not reach other nodes"+remedy, "")
+			case len(ports) == 1:
+				return broken(unlessOtherPort+remedy, "")
+			}
+			return limited("a default port of networks", unlessOtherPort+" ("+defaultDataPorts+")"+remedy, "")
+		})
+		if r != works() {
+			results = append(results, r)
+		}
+	}
+	return results, nil
 }
 
 // unconnectedSocket matches the local port of a socket without a peer in /proc/net/udp or /proc/net/udp6.

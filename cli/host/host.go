@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strings"
 
@@ -32,7 +33,12 @@ func Command(s *iostreams.Streams) *cli.Command {
 			Usage: "try whether this machine can run Skep, and list the commands that fix its problems",
 			Description: "Run the command as root, before or after the installation. It does not need a daemon, and changes nothing. It takes the flags of the daemon from " +
 				SettingsFile + ". The exit code is 1 if something does not work or was not checked.",
-			Flags:  []cli.Flag{formatter.FormatFlag()},
+			Flags: []cli.Flag{
+				formatter.FormatFlag(),
+				&cli.BoolFlag{Name: "worker", Usage: "check for a worker, which does not need the port of a manager"},
+				&cli.UintFlag{Name: "manager-port", Usage: "check for a manager that listens on the TCP `PORT`", DefaultText: "2377"},
+				&cli.UintFlag{Name: "data-path-port", Usage: "check for a swarm whose containers use the UDP `PORT`, such as 4789 without encryption", DefaultText: "51820"},
+			},
 			Action: func(c *cli.Context) error { return check(c, s) },
 		}},
 	}
@@ -45,6 +51,8 @@ func check(c *cli.Context, s *iostreams.Streams) error {
 	case c.String("host") != "", c.String("context") != "":
 		return iostreams.WithHint(iostreams.UsageError("host check: the command checks only this machine, and takes neither --host nor --context"),
 			"ctl machine ssh NODE sudo ctl host check")
+	case max(c.Uint("manager-port"), c.Uint("data-path-port")) > math.MaxUint16:
+		return iostreams.UsageError("host check: want ports up to %d", math.MaxUint16)
 	}
 	if err := AddSystemPath(); err != nil {
 		return err
@@ -52,6 +60,7 @@ func check(c *cli.Context, s *iostreams.Streams) error {
 	text, _ := os.ReadFile(SettingsFile) // without the file, the defaults apply
 	settings := ParseSettings(string(text))
 	settings.RunDir = cmp.Or(c.String("run-dir"), settings.RunDir)
+	settings.IsWorker, settings.ManagerPort, settings.DataPort = c.Bool("worker"), uint16(c.Uint("manager-port")), uint16(c.Uint("data-path-port"))
 	name, err := os.Hostname()
 	if err != nil {
 		return fmt.Errorf("host check: read the host name: %w", err)
@@ -119,10 +128,14 @@ func verdict(r hostreport.Report, asRoot bool) error {
 	return nil
 }
 
+// countStatuses counts the checks that have a result with each status.
 func countStatuses(r hostreport.Report) map[hostreport.Status]uint64 {
-	n := map[hostreport.Status]uint64{}
+	n, counted := map[hostreport.Status]uint64{}, map[hostreport.Result]bool{}
 	for _, c := range r.Checks {
-		n[c.Status]++
+		if key := (hostreport.Result{Name: c.Name, Status: c.Status}); !counted[key] {
+			counted[key] = true
+			n[c.Status]++
+		}
 	}
 	return n
 }

@@ -33,6 +33,16 @@ func TestOnlyAHostThatWasCheckedAndWorksGetsExitCodeZero(t *testing.T) {
 	}
 }
 
+func TestACheckWithTwoProblemsCountsOnce(t *testing.T) {
+	t.Parallel()
+	report := hostreport.Report{Host: "dev01", Checks: []hostreport.Result{
+		{Name: hostreport.Routing, Status: hostreport.Broken, Reason: "a"}, {Name: hostreport.Routing, Status: hostreport.Broken, Reason: "b"},
+	}}
+	if got := reportText(report); !strings.HasSuffix(got, "dev01 fails 1 check.") {
+		t.Errorf("got\n%s\nwant one failed check", got)
+	}
+}
+
 func TestTheChecksUseTheFlagsOfTheDaemon(t *testing.T) {
 	t.Parallel()
 	defaults := hostcheck.Host{StateDir: "/var/lib/skep", RunDir: "/run/skep"}

@@ -96,7 +96,8 @@ func installFile(s *fixture.Stage) {
 	s.MustExit("d1", "ldd /var/lib/skep/runtime/*/runc", 1, "not a dynamic executable")
 	s.Must("d1", "ctl swarm init && ctl service create --name idle --replicas 2 --stop-grace-period 1s --restart-delay 500ms --update-monitor 500ms alpine sh -c 'trap \"exit 0\" TERM; sleep 1d & wait'")
 	daemon := s.Must("d1", "cat /run/skep.main")
-	s.Must("d1", firstFile+" install && ctl install")
+	s.Must("d1", "ip link add vpn up type vxlan id 7 dstport 51820 && "+firstFile+" install 2>&1 && ip link delete vpn && ctl install",
+		"warning: host check data-port: does not work", "the daemon runs")
 	wantOutput(s, "cat /run/skep.main", daemon)
 	s.MustExit("d1", "ctl install --previous", 1, "this host has no previous version")
 }
