@@ -66,6 +66,7 @@ type addition struct {
 
 	managers []string // their addresses
 	fips     bool     // the swarm requires FIPS 140-3 mode
+	networks *modelv1.NetworkSettings
 }
 
 func readAddition(c *cli.Context) (a *addition, err error) {
@@ -114,6 +115,7 @@ func (a *addition) add(ctx context.Context) error {
 		return err
 	}
 	a.managers, a.fips = cluster.GetManagerAddresses(), cluster.GetCluster().GetFips()
+	a.networks = cluster.GetCluster().GetSpec().GetNetworks()
 	labels := map[*host]map[string]string{}
 	for _, h := range a.hosts {
 		resolved, err := a.ssh.resolve(ctx, h.address)
@@ -145,7 +147,7 @@ func (a *addition) add(ctx context.Context) error {
 		return a.run(ctx, h, a.steps(h, labels[h])...)
 	})
 	for _, h := range fresh { // also if the host has not joined, because a problem can be the cause
-		a.warnOfProblems(h, cluster.GetCluster().GetSpec().GetNetworks())
+		a.warnOfProblems(h, a.networks)
 	}
 	return a.report(ctx, fresh, errs)
 }
@@ -275,7 +277,7 @@ func (a *addition) adopt(ctx context.Context, h *host, labels map[string]string)
 func (a *addition) steps(h *host, addressLabels map[string]string) []step {
 	j := &joining{addition: a, host: h, nodeLabels: maps.Clone(a.labels)}
 	maps.Copy(j.nodeLabels, addressLabels)
-	steps := append(a.installSteps(h), step{name: "join", do: j.join, undo: j.undo})
+	steps := append(a.installSteps(h, a.role, a.networks), step{name: "join", do: j.join, undo: j.undo})
 	if a.fips && !h.facts.settings {
 		steps = slices.Insert(steps, 0, step{name: "turn on FIPS 140-3 mode", do: h.writeFIPSSettings, undo: h.removeSettings})
 	}
@@ -286,11 +288,11 @@ func (a *addition) steps(h *host, addressLabels map[string]string) []step {
 }
 
 // installSteps returns the steps that give a host a daemon. The copy stays until cleanUp, because it undoes the installation.
-func (j *job) installSteps(h *host) []step {
+func (j *job) installSteps(h *host, role modelv1.Role, networks *modelv1.NetworkSettings) []step {
 	return []step{
 		{name: "copy", do: h.copy, undo: h.unstage},
 		{name: "install", do: func(ctx context.Context) error { return j.installOnFreeHost(ctx, h) }, undo: h.undoInstall},
-		{name: "check the host", do: h.check},
+		{name: "check the host", do: func(ctx context.Context) error { return h.check(ctx, role, networks) }},
 	}
 }
 

@@ -15,6 +15,8 @@ const (
 	portWarning     = "ctl: warning: b: host check data-port: works without the port: it is taken\n"
 )
 
+var unencrypted = &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
+
 func (w *world) wantWarnings(want string) {
 	w.t.Helper()
 	var got string
@@ -34,7 +36,7 @@ func TestAddAcceptsAHostAndPrintsTheProblemsThatMatterInItsSwarm(t *testing.T) {
 		networks     *modelv1.NetworkSettings
 	}{
 		{reportWithProblems, networksWarning + portWarning, nil},
-		{reportWithProblems, networksWarning, &modelv1.NetworkSettings{DataPathPort: 4000}},
+		{`{"Checks":[{"Name":"encryption","Status":"broken"}]}`, "", unencrypted},
 		{reportWithProblems + "\nexit code 1\n", networksWarning + portWarning, nil},
 		{"", "", nil}, // an older ctl
 		{"exit code 2\n", "ctl: warning: b: host check command: not checked: it has not printed a report: exit code 2\n", nil},
@@ -43,6 +45,25 @@ func TestAddAcceptsAHostAndPrintsTheProblemsThatMatterInItsSwarm(t *testing.T) {
 			w.hosts["b"].report, w.networks = tt.report, tt.networks
 			w.must(w.add(worker, w.own(v1), "b"))
 			w.wantWarnings(tt.want)
+		})
+	}
+}
+
+func TestAddChecksAHostForItsRoleAndThePortOfItsSwarm(t *testing.T) {
+	for _, tt := range []struct {
+		role     modelv1.Role
+		networks *modelv1.NetworkSettings
+		want     string
+	}{
+		{worker, unencrypted, "--worker=true --data-path-port 4789 "},
+		{modelv1.Role_ROLE_MANAGER, &modelv1.NetworkSettings{DataPathPort: 4000}, "--worker=false --data-path-port 4000 "},
+	} {
+		inWorld(t, "m1 b", func(w *world) {
+			w.networks = tt.networks
+			w.must(w.add(tt.role, w.own(v1), "b"))
+			if scripts := strings.Join(w.lines, "\n"); !strings.Contains(scripts, "host check --format json "+tt.want) {
+				t.Errorf("got the scripts\n%s\nwant a check with %s", scripts, tt.want)
+			}
 		})
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // accessTime is the default for the access of the first user. That of other users ends before their next working day.
@@ -92,7 +93,8 @@ func (f *founding) init(ctx context.Context) error {
 		err = f.choosePayloads(ctx, f.source, []*host{h})
 	}
 	if err == nil {
-		err = f.one(ctx, h, append(f.installSteps(h), step{name: "create the swarm", do: f.createSwarm, undo: h.leave}, step{name: "create the user", do: f.createUser})...)
+		install := f.installSteps(h, modelv1.Role_ROLE_MANAGER, nil)
+		err = f.one(ctx, h, append(install, step{name: "create the swarm", do: f.createSwarm, undo: h.leave}, step{name: "create the user", do: f.createUser})...)
 	}
 	f.warnOfProblems(h, nil)
 	if err != nil {
