@@ -142,6 +142,12 @@ func (s firewalldStage) dropClient() {
 	s.expectRefused(append([]string{containerToOpenPort}, hostPortsClosed...)...)
 	s.fixProblems("denying: firewalld", "firewalld does not let other machines connect to 2377/tcp, 51820/udp", "drop' in the zone public of firewalld does not apply to published ports")
 	s.expectRefused(append([]string{containerToOpenPort, strangerToPublished}, hostPortsClosed...)...)
+
+	// The fix also opens a port that a rich rule closes.
+	const closing = "-rich-rule='rule port port=7946 protocol=tcp reject'"
+	const printPorts = `ctl host check --format '{{range .Checks}}{{if eq .Name "firewall-ports"}}{{or .Command .Status}}{{end}}{{end}}' || true`
+	s.node(s.node("firewall-cmd -q --add"+closing+" && "+printPorts, "priority="))
+	s.node(printPorts+"; firewall-cmd -q --remove"+closing, "works\n")
 }
 
 func (s firewalldStage) limitPort() {
