@@ -70,6 +70,9 @@ func Problems(ctx context.Context, address netip.Addr, ports []Port) ([]Problem,
 	}
 	report, reportErr := nftables.Exception{Link: plan.HostLink, Comment: "skep"}.Inspect(ctx)
 	problems = append(problems, forwardProblems(report.Findings)...)
+	if crash := nftables.FindCrash(ctx); crash != nil {
+		problems = append(problems, Problem{Kind: ContainersBlocked, Text: "the daemon cannot change the rules for containers: " + crash.Error()})
+	}
 	if config != nil {
 		problems = append(problems, firewalldProblems(config)...)
 	}

@@ -32,8 +32,13 @@ func TestACrashOfNftNamesTheUsualCause(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\nulimit -c 0\nkill -SEGV $$\n"), 0o700))
 	t.Setenv("PATH", dir)
-	if err := runNft(t.Context(), "list ruleset"); !errors.Is(err, errNftCrash) {
-		t.Errorf("%v; want %v", err, errNftCrash)
+	_, readErr := ReadTables(t.Context(), "ip")
+	for name, err := range map[string]error{
+		"a change": runNft(t.Context(), "list ruleset"), "a sample": checkRules(t.Context(), nftTimeout, ""), "a listing": readErr, "the search": FindCrash(t.Context()),
+	} {
+		if !errors.Is(err, errNftCrash) || err.Error() != errNftCrash.Error() {
+			t.Errorf("%s: %v; want only %v", name, err, errNftCrash)
+		}
 	}
 }
 

@@ -23,17 +23,29 @@ type Tables map[string]Table
 
 // ReadTables returns the tables in the thread's namespace.
 func ReadTables(ctx context.Context, families ...string) (Tables, error) {
-	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
-	defer cancel()
 	all := Tables{}
 	for _, family := range families {
-		out, err := exec.CommandContext(ctx, "nft", "--stateless", "list", "ruleset", family).Output()
+		out, err := listWithNft(ctx, "--stateless", "list", "ruleset", family)
 		if err != nil {
-			return nil, fmt.Errorf("nft list ruleset: %w", err)
+			return nil, err
 		}
-		all[family] = parseTable(string(out), family)
+		all[family] = parseTable(out, family)
 	}
 	return all, nil
+}
+
+// listWithNft returns what nft prints for a command that changes nothing.
+func listWithNft(ctx context.Context, arguments ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, "nft", arguments...).Output()
+	switch {
+	case hasCrashed(err):
+		return "", errNftCrash
+	case err != nil:
+		return "", fmt.Errorf("nft %s: %w", strings.Join(arguments, " "), err)
+	}
+	return string(out), nil
 }
 
 // parseTable finds the table of a family in a ruleset that nft has printed.
