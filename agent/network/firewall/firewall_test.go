@@ -211,6 +211,9 @@ func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
 	public := func(rules ...string) map[string]firewalld.Zone {
 		return map[string]firewalld.Zone{"public": {Target: "default", RichRules: rules}}
 	}
+	rejecting := func(from, to string) map[string]firewalld.Policy {
+		return map[string]firewalld.Policy{"own": {Ingress: []string{from}, Egress: []string{to}, Zone: firewalld.Zone{Target: "REJECT"}}}
+	}
 	for name, tt := range map[string]struct {
 		config firewalld.Config
 		// want contains a part of each problem, followed by its fix.
@@ -227,11 +230,18 @@ func TestRulesOfFirewalldThatCannotHoldAreNamed(t *testing.T) {
 		"the zone drop with a log": {firewalld.Config{Zones: map[string]firewalld.Zone{
 			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule family="ipv4" source address="192.0.2.1" log`}},
 		}}, []string{direct}},
-		"the zone drop with an open port": {config: firewalld.Config{Zones: map[string]firewalld.Zone{
+		"the zone drop with an open port": {firewalld.Config{Zones: map[string]firewalld.Zone{
 			"drop": {Target: "DROP", Sources: []string{"192.0.2.1"}, RichRules: []string{`rule service name="http" accept`}},
-		}}},
-		"strict with a forward port": {firewalld.Config{Zones: public(), Rules: nftables.Firewalld{IsStrict: true, HasForwardPorts: true}}, []string{"StrictForwardPorts=no"}},
-		"a reload that keeps links":  {firewalld.Config{Zones: public(), RestoresLinks: true}, []string{"FlushAllOnReload=no firewall-cmd --reload"}},
+		}}, []string{"the target DROP of the zone drop "}},
+		"a link in the zone block": {firewalld.Config{Zones: map[string]firewalld.Zone{"block": {Target: "%%REJECT%%", Interfaces: []string{"eth0"}}}},
+			[]string{"the target REJECT of the zone block "}},
+		"a default zone that drops":            {firewalld.Config{Zones: map[string]firewalld.Zone{"public": {Target: "DROP"}}}, []string{"the target DROP of the zone public "}},
+		"a policy that rejects clients":        {firewalld.Config{Zones: public(), Policies: rejecting("public", "ANY")}, []string{"the target REJECT of the policy own "}},
+		"a policy that rejects between others": {config: firewalld.Config{Zones: public(), Policies: rejecting("public", "dmz")}},
+		"a policy that rejects everything": {firewalld.Config{Zones: public(), Policies: rejecting("ANY", "ANY")},
+			[]string{"the policy own of firewalld refuses all their packets", "the target REJECT of the policy own "}},
+		"strict":                    {firewalld.Config{Zones: public(), Rules: nftables.Firewalld{IsStrict: true}}, []string{"StrictForwardPorts=no"}},
+		"a reload that keeps links": {firewalld.Config{Zones: public(), RestoresLinks: true}, []string{"FlushAllOnReload=no firewall-cmd --reload"}},
 		"policies": {firewalld.Config{Zones: map[string]firewalld.Zone{"skep": {}}, Policies: map[string]firewalld.Policy{
 			"in":  {Ingress: []string{"ANY"}, Zone: firewalld.Zone{RichRules: []string{client}}},
 			"out": {Ingress: []string{"skep"}, Zone: firewalld.Zone{RichRules: []string{`rule service name="smtp" drop`}}},

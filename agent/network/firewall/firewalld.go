@@ -31,6 +31,13 @@ func firewalldProblems(c *firewalld.Config) (problems []Problem) {
 			Text: fmt.Sprintf("containers cannot reach other machines, because no policy of firewalld lets their zone %s forward packets to the outside", zone),
 		})
 	}
+	if policy := c.BlockingPolicy(containers); policy != "" {
+		problems = append(problems, Problem{
+			Kind: ContainersBlocked,
+			Text: fmt.Sprintf("containers cannot reach other machines, because the policy %s of firewalld refuses all their packets; let it accept the sources %s and %s",
+				policy, containers.Sources[0].Addr(), containers.Sources[1].Addr()),
+		})
+	}
 	if c.NeedsReload(containers) {
 		problems = append(problems, Problem{
 			Kind: ContainersBlocked, Fix: "firewall-cmd --reload",
@@ -74,32 +81,49 @@ func bypassedRules(c *firewalld.Config) (problems []Problem) {
 			}
 		}
 	}
-	isOfContainers := func(zone string) bool {
-		z := c.Zones[zone]
-		return len(z.Sources) == 0 && zone != c.DefaultZone && !slices.ContainsFunc(z.Interfaces, func(name string) bool { return strings.TrimSuffix(name, "+") != plan.HostLink })
+	addTarget := func(place string, z firewalld.Zone) {
+		if z.RefusesRest() {
+			problems = append(problems, bypassed(c, fmt.Sprintf("the target %s of %s", strings.Trim(z.Target, "%"), place), firewalld.RichRule{})...)
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
-		if isOfContainers(name) {
+		z := c.Zones[name]
+		if isOfContainers(c, name) {
 			continue
 		}
-		addRules("the zone "+name, c.Zones[name].RichRules)
-		if !c.Zones[name].RefusesAll() {
+		addRules("the zone "+name, z.RichRules)
+		if hasClientLinks(c, name) || !z.RefusesAll() {
+			addTarget("the zone "+name, z)
 			continue
 		}
-		for _, source := range c.Zones[name].Sources {
+		for _, source := range z.Sources { // a direct rule can repeat these
 			prefix, _ := firewalld.ParseSource(source)
 			problems = append(problems, bypassed(c, fmt.Sprintf("the source %s in the zone %s", source, name), firewalld.RichRule{Source: prefix, Rest: "drop"})...)
 		}
 	}
+	leadsToPorts := func(zone string) bool { return slices.Contains([]string{"ANY", "HOST", c.ZoneFor(containers)}, zone) }
 	for _, name := range slices.Sorted(maps.Keys(c.Policies)) {
 		p := c.Policies[name]
-		_, hasOneZone := c.Zones[strings.Join(p.Ingress, " ")]
-		isForContainers := hasOneZone && isOfContainers(p.Ingress[0])
-		if !isForContainers && !slices.Contains(p.Ingress, "HOST") {
-			addRules("the policy "+name, p.RichRules)
+		if !slices.ContainsFunc(p.Ingress, func(zone string) bool { return zone != "HOST" && !isOfContainers(c, zone) }) {
+			continue
+		}
+		addRules("the policy "+name, p.RichRules)
+		if slices.ContainsFunc(p.Egress, leadsToPorts) {
+			addTarget("the policy "+name, p.Zone)
 		}
 	}
 	return problems
+}
+
+// hasClientLinks reports whether a zone has the packets from another link than that of the containers.
+func hasClientLinks(c *firewalld.Config, zone string) bool {
+	isOther := func(link string) bool { return strings.TrimSuffix(link, "+") != plan.HostLink }
+	return zone == c.DefaultZone || slices.ContainsFunc(c.Zones[zone].Interfaces, isOther)
+}
+
+// isOfContainers reports whether a zone has no packets but those of containers.
+func isOfContainers(c *firewalld.Config, zone string) bool {
+	return zone != "ANY" && len(c.Zones[zone].Sources) == 0 && !hasClientLinks(c, zone)
 }
 
 var (

@@ -27,8 +27,11 @@ type Config struct {
 	Zones map[string]Zone
 	// Policies contains the active policies, and OwnPolicy if it exists.
 	Policies map[string]Policy
-	Direct   []DirectRule
-	Rules    nftables.Firewalld
+	// Sets contains the entries of the ipsets that are a source in these zones and policies. firewalld does not know the entries of
+	// an ipset with a timeout.
+	Sets   map[string][]string
+	Direct []DirectRule
+	Rules  nftables.Firewalld
 	// RestoresLinks is true with FlushAllOnReload=no. A reload then keeps the runtime links of a zone, but not the rich rules.
 	RestoresLinks bool
 	// Uplinks contains the links of the host's default routes.
@@ -51,6 +54,8 @@ type Port struct{ Range, Protocol string }
 // A Policy has the rules for the packets from some zones to others.
 type Policy struct {
 	Ingress, Egress []string
+	// Priority orders the policies. The lowest comes first.
+	Priority int32
 	// Zone has the target and the rules of the policy.
 	Zone
 }
@@ -87,7 +92,7 @@ func (b *bus) readConfig(ctx context.Context) (*Config, error) {
 		if _, isActive := activePolicies[name]; isActive || name == OwnPolicy {
 			var p Policy
 			fields := map[string]any{
-				"ingress_zones": &p.Ingress, "egress_zones": &p.Egress, "target": &p.Target, "rich_rules": &p.RichRules,
+				"ingress_zones": &p.Ingress, "egress_zones": &p.Egress, "priority": &p.Priority, "target": &p.Target, "rich_rules": &p.RichRules,
 				"services": &p.Services, "protocols": &p.Protocols, "ports": &p.Ports, "source_ports": &p.SourcePorts,
 			}
 			if err := b.readSettings(ctx, runtimePath, "policy.getPolicySettings", fields, name); err != nil {
@@ -95,6 +100,9 @@ func (b *bus) readConfig(ctx context.Context) (*Config, error) {
 			}
 			c.Policies[name] = p
 		}
+	}
+	if err := b.readSets(ctx, c); err != nil {
+		return nil, err
 	}
 	flushes, err := b.readOption(ctx, "FlushAllOnReload")
 	if err != nil {
@@ -121,8 +129,10 @@ func (b *bus) readZone(ctx context.Context, object dbus.ObjectPath, method strin
 // is none.
 func (c *Config) ChosenZone(l Link) string {
 	for _, name := range slices.Sorted(maps.Keys(c.Zones)) { // firewalld looks at the sources first
-		if slices.ContainsFunc(c.Zones[name].Sources, l.isWithin) {
-			return name
+		for _, source := range c.Zones[name].Sources {
+			if slices.ContainsFunc(l.Sources, func(own netip.Prefix) bool { return c.sourceContains(source, own) }) {
+				return name
+			}
 		}
 	}
 	return c.chosenByName(l)
@@ -155,23 +165,4 @@ func (c *Config) ZoneOf(link string) string {
 func matchesLink(pattern, link string) bool {
 	prefix, isWildcard := strings.CutSuffix(pattern, "+")
 	return pattern == link || isWildcard && strings.HasPrefix(link, prefix)
-}
-
-// isWithin reports whether a source of firewalld contains one of the link's sources.
-func (l Link) isWithin(source string) bool {
-	p, isAddress := ParseSource(source)
-	return isAddress && slices.ContainsFunc(l.Sources, func(own netip.Prefix) bool { return contains(p, own) })
-}
-
-func contains(outer, inner netip.Prefix) bool {
-	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
-}
-
-// ParseSource reads an address with or without a length. ok is false for other sources, such as an ipset.
-func ParseSource(text string) (p netip.Prefix, ok bool) {
-	if a, err := netip.ParseAddr(text); err == nil {
-		return netip.PrefixFrom(a, a.BitLen()), true
-	}
-	p, err := netip.ParsePrefix(text)
-	return p.Masked(), err == nil
 }

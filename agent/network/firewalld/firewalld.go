@@ -137,6 +137,9 @@ func (k *Keeper) Status(ctx context.Context) Status {
 
 // obstacle returns why firewalld rejects all packets from the link to other machines, or nil.
 func (l Link) obstacle(c *Config) error {
+	if policy := c.BlockingPolicy(l); policy != "" {
+		return fmt.Errorf("the policy %s refuses all packets from %s to the outside", policy, l.Name)
+	}
 	if c.ChosenZone(l) != "" {
 		return l.chosenObstacle(c)
 	}

@@ -168,6 +168,60 @@ func TestAChosenZoneNeedsAWayToTheDefaultRoute(t *testing.T) {
 	}
 }
 
+func TestAnIpsetThatContainsTheLinkChoosesItsZone(t *testing.T) {
+	t.Parallel()
+	for entry, want := range map[string]string{
+		"169.254.0.0/16": "drop", "169.254.77.2": "drop", "169.254.0.1-169.254.80.0": "drop", "fc00::/7": "drop",
+		"192.0.2.0/24": "", "169.254.77.3-169.254.80.0": "", "169.254.0.0/16,tcp:25": "", "02:00:00:00:00:01": "",
+	} {
+		c := newConfig(map[string]Zone{"drop": {Target: "DROP", Sources: []string{"ipset:bogons"}}})
+		c.Sets = map[string][]string{"bogons": {"10.0.0.0/8", entry}}
+		if got, err := c.ChosenZone(testLink), testLink.chosenObstacle(c); got != want || (err != nil) != (want != "") {
+			t.Errorf("with the entry %s: the zone %q, %v; want %q", entry, got, err, want)
+		}
+	}
+}
+
+func TestTheIpsetsOfZonesAndRulesAreRead(t *testing.T) {
+	t.Parallel()
+	c := newConfig(map[string]Zone{"drop": {Sources: []string{"ipset:a", "192.0.2.1"}, RichRules: []string{`rule source NOT ipset="b" drop`}}})
+	c.Policies["own"] = Policy{Zone: Zone{RichRules: []string{`rule source ipset="a" drop`, `rule source ipset="c" accept`}}}
+	if got, want := c.usedSets(), []string{"a", "b", "c"}; !slices.Equal(got, want) {
+		t.Errorf("got %q; want %q", got, want)
+	}
+}
+
+func TestAPolicyBlocksALinkIfItRefusesAllPacketsFirst(t *testing.T) {
+	t.Parallel()
+	policy := func(priority int32, from, to, target string, rules ...string) Policy {
+		return Policy{Priority: priority, Ingress: []string{from}, Egress: []string{to}, Zone: Zone{Target: target, RichRules: rules}}
+	}
+	const accept = `rule family="ipv4" source address="169.254.77.2" accept`
+	for name, tt := range map[string]struct {
+		policy Policy
+		blocks bool
+	}{
+		"all zones":                {policy(-1, anyZone, anyZone, "REJECT"), true},
+		"the uplink":               {policy(5, OwnZone, "public", "DROP"), true},
+		"an ipset with the source": {policy(-1, anyZone, anyZone, "CONTINUE", `rule source ipset="bogons" log prefix="a b" level="info" drop`), true},
+		"a rule before the accept": {policy(-1, anyZone, anyZone, targetAccept, accept, `rule family="ipv4" reject type="icmp-host-prohibited"`), true},
+		"after the own policy":     {policy: policy(policyPriority+1, anyZone, anyZone, "REJECT")},
+		"from another zone":        {policy: policy(-1, "public", anyZone, "REJECT")},
+		"to another zone":          {policy: policy(-1, anyZone, "dmz", "REJECT")},
+		"to the host":              {policy: policy(-1, anyZone, hostZone, "REJECT")},
+		"an allow list":            {policy: policy(-1, OwnZone, anyZone, "REJECT", accept)},
+		"another ipset":            {policy: policy(-1, anyZone, anyZone, "CONTINUE", `rule source ipset="bans" drop`)},
+		"some packets":             {policy: policy(-1, anyZone, anyZone, "CONTINUE", `rule service name="smtp" drop`, `rule family="ipv4" drop limit value="1/s"`)},
+	} {
+		c := newConfig(map[string]Zone{OwnZone: {Description: descriptionPrefix, Interfaces: []string{"skep0"}}})
+		c.Policies[OwnPolicy], c.Policies["own"] = policy(policyPriority, OwnZone, anyZone, targetAccept), tt.policy
+		c.Uplinks, c.Sets = []string{"eth0"}, map[string][]string{"bogons": {"169.254.0.0/16"}}
+		if err := testLink.obstacle(c); (err != nil) != tt.blocks {
+			t.Errorf("%s: %v; want an obstacle: %v", name, err, tt.blocks)
+		}
+	}
+}
+
 func TestTheUplinksAreTheLinksOfDefaultRoutes(t *testing.T) {
 	testenv.Need(t, "ip")
 	networktest.NeedKernel(t)

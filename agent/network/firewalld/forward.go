@@ -1,8 +1,11 @@
 package firewalld
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -10,7 +13,7 @@ import (
 	"github.com/skep-project/skep/agent/network/netns"
 )
 
-// This file finds out whether a zone that the operator has chosen has a way out of the host.
+// This file finds out whether the zone of a link has a way out of the host.
 
 // MayForward reports whether anything can let the packets of a link pass from a zone along a default route. On a host without a
 // default route, a way to any other link counts. It does not evaluate the rules that refuse packets.
@@ -19,12 +22,83 @@ func (c *Config) MayForward(l Link, zone string) bool {
 		return true
 	}
 	for _, p := range c.Policies {
-		fromZone := slices.Contains(p.Ingress, zone) || slices.Contains(p.Ingress, anyZone)
-		if fromZone && slices.ContainsFunc(p.Egress, c.leadsOutside) && p.mayAccept(l) {
+		if c.leadsOutsideFrom(zone, p) && c.mayAccept(p, l) {
 			return true
 		}
 	}
 	return false
+}
+
+// BlockingPolicy returns the policy that refuses all packets from the first source of a link to the outside, before anything can accept
+// one of them. It returns "" if there is none.
+func (c *Config) BlockingPolicy(l Link) string {
+	zone := c.ZoneFor(l)
+	forwardsItself := c.Zones[zone].Forward && c.hasWayOut(c.Zones[zone])
+	byPriority := func(a, b string) int {
+		return cmp.Or(cmp.Compare(c.Policies[a].Priority, c.Policies[b].Priority), cmp.Compare(a, b))
+	}
+	for _, name := range slices.SortedFunc(maps.Keys(c.Policies), byPriority) {
+		p := c.Policies[name]
+		if forwardsItself && p.Priority > 0 { // the rules of the zone have the priority 0, but its target comes last
+			break
+		}
+		if !c.leadsOutsideFrom(zone, p) {
+			continue
+		}
+		switch c.firstVerdict(p, l.Sources[0]) {
+		case acceptsSome:
+			return ""
+		case refusesAll:
+			if c.coversOutside(p) {
+				return name
+			}
+		case noVerdict:
+		}
+	}
+	return ""
+}
+
+// A verdict is what a policy does with the packets from a source, apart from refusing some of them.
+type verdict int
+
+const (
+	noVerdict verdict = iota
+	acceptsSome
+	refusesAll
+)
+
+func (c *Config) firstVerdict(p Policy, source netip.Prefix) verdict {
+	steps := c.stepsFor(p.Zone, source)
+	for _, order := range slices.Sorted(maps.Keys(steps)) {
+		for _, rest := range steps[order] {
+			switch r := ParseRichRule("rule " + rest); {
+			case r.Accepts():
+				return acceptsSome
+			case r.refusesAll():
+				return refusesAll
+			}
+		}
+	}
+	switch {
+	case p.Target == targetAccept:
+		return acceptsSome
+	case p.RefusesRest():
+		return refusesAll
+	}
+	return noVerdict
+}
+
+// leadsOutsideFrom reports whether a policy selects the packets from a zone along at least one default route.
+func (c *Config) leadsOutsideFrom(zone string, p Policy) bool {
+	fromZone := slices.Contains(p.Ingress, zone) || slices.Contains(p.Ingress, anyZone)
+	return fromZone && slices.ContainsFunc(p.Egress, c.leadsOutside)
+}
+
+// coversOutside reports whether a policy selects the packets along all default routes.
+func (c *Config) coversOutside(p Policy) bool {
+	hasAll := func(zone string) bool { return zone == anyZone || c.Zones[zone].hasAllAddresses() }
+	isMissing := func(link string) bool { return !slices.Contains(p.Egress, c.ZoneOf(link)) }
+	return slices.ContainsFunc(p.Egress, hasAll) || len(c.Uplinks) > 0 && !slices.ContainsFunc(c.Uplinks, isMissing)
 }
 
 // hasWayOut reports whether forwarding within a zone reaches the outside. That covers only the links and sources that the zone
@@ -54,12 +128,8 @@ func (z Zone) hasAllAddresses() bool {
 }
 
 // mayAccept reports whether a policy can accept some packets of a link.
-func (p Policy) mayAccept(l Link) bool {
-	return p.Target == targetAccept || len(p.openElements()) > 0 || slices.ContainsFunc(p.RichRules, func(text string) bool {
-		r := ParseRichRule(text)
-		hasUnknownSource := r.HasSource && !r.Source.IsValid()
-		return r.Accepts() && (hasUnknownSource || slices.ContainsFunc(l.Sources, r.appliesTo))
-	})
+func (c *Config) mayAccept(p Policy, l Link) bool {
+	return slices.ContainsFunc(l.Sources, func(source netip.Prefix) bool { return c.firstVerdict(p, source) == acceptsSome })
 }
 
 // readUplinks returns the links of the default routes in the main table.

@@ -49,7 +49,7 @@ func (l Link) hostRules(c *Config, zone string) []string {
 				*to = append(*to, rule)
 			}
 		}
-		steps := model.stepsFor(source)
+		steps := c.stepsFor(model, source)
 		for i, order := range slices.Sorted(maps.Keys(steps)) {
 			for _, rest := range steps[order] {
 				add(min(firstPriority+i, lastPriority-2), rest)
@@ -70,14 +70,14 @@ func (l Link) hostRules(c *Config, zone string) []string {
 
 // stepsFor returns the rules of a zone that accept or refuse packets from a source, each as [RichRule.Rest]. firewalld applies them
 // in the order of the keys: by their priority, and with the same priority, those that refuse come first.
-func (z Zone) stepsFor(source netip.Prefix) map[int][]string {
+func (c *Config) stepsFor(z Zone, source netip.Prefix) map[int][]string {
 	steps := map[int][]string{}
 	for _, element := range z.openElements() {
 		steps[1] = append(steps[1], element+" accept")
 	}
 	for _, text := range slices.Sorted(slices.Values(z.RichRules)) {
 		r := ParseRichRule(text)
-		if r.Action == "" || r.IsOwn() || !r.appliesTo(source) || !r.canGetFamily() {
+		if r.Action == "" || r.IsOwn() || !c.applies(r, source) || !r.canGetFamily() {
 			continue
 		}
 		order := 2 * r.Priority
@@ -110,7 +110,12 @@ func (z Zone) openElements() (elements []string) {
 func (z Zone) RefusesAll() bool {
 	accepts := func(rule string) bool { return ParseRichRule(rule).Accepts() }
 	opensSome := len(z.openElements()) > 0 || slices.ContainsFunc(z.RichRules, accepts)
-	return z.Target != targetAccept && z.Target != targetDefault && !opensSome
+	return z.RefusesRest() && !opensSome
+}
+
+// RefusesRest reports whether the operator has given a zone or a policy a target that refuses the packets which no rule accepts.
+func (z Zone) RefusesRest() bool {
+	return slices.Contains([]string{"DROP", "REJECT", "%%REJECT%%"}, z.Target)
 }
 
 // acceptsICMP reports whether a zone accepts all types of ICMP without a rule.

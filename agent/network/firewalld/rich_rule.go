@@ -21,7 +21,8 @@ type RichRule struct {
 	// Action is "accept", "reject" or "drop". It is empty for a rule that does something else.
 	Action string
 
-	hasLength bool // the source is written with a length
+	set       string // the name of the ipset that is the source
+	hasLength bool   // the source is written with a length
 }
 
 // firewalld lists each rule with its parts in this order, and with all values in double quotes.
@@ -29,6 +30,8 @@ var (
 	richRuleParts = regexp.MustCompile(`^rule(?: priority="(-?\d+)")?(?: family="(\w+)")?( source( NOT)? (\w+)="([^"]*)")? (.*)$`)
 	quotedValue   = regexp.MustCompile(`"[^"]*"`)
 	actionWord    = regexp.MustCompile(`(?:^| )(accept|reject|drop)(?: |$)`)
+	// withoutCondition matches a Rest without its values that has no destination, no element, and no limit for its action.
+	withoutCondition = regexp.MustCompile(`^(?:(?:log|nflog|audit) (?:.* )?)?(?:drop|reject(?: type=)?)$`)
 )
 
 // ParseRichRule reads a rule as firewalld lists it. Any other text gives a rule without an action.
@@ -39,7 +42,10 @@ func ParseRichRule(text string) (r RichRule) {
 	}
 	r.Priority, _ = strconv.Atoi(parts[1]) // 0 if there is none
 	r.Family, r.HasSource, r.NotSource, r.Rest = parts[2], parts[3] != "", parts[4] != "", parts[7]
-	if parts[5] == "address" {
+	switch parts[5] {
+	case "ipset":
+		r.set = parts[6]
+	case "address":
 		r.Source, _ = ParseSource(parts[6])
 		r.hasLength = strings.ContainsRune(parts[6], '/')
 	}
@@ -61,10 +67,7 @@ func (r RichRule) canGetFamily() bool {
 // Refuses reports whether the rule rejects or drops the packets that it matches.
 func (r RichRule) Refuses() bool { return r.Action == "reject" || r.Action == "drop" }
 
-// appliesTo reports whether the rule selects the packets from a source. It assumes that an ipset does not contain the source.
-func (r RichRule) appliesTo(source netip.Prefix) bool {
-	if r.Family != "" && r.Family != FamilyOf(source) {
-		return false
-	}
-	return !r.HasSource || contains(r.Source, source) != r.NotSource
+// refusesAll reports whether the rule refuses each packet from its sources.
+func (r RichRule) refusesAll() bool {
+	return r.Refuses() && withoutCondition.MatchString(quotedValue.ReplaceAllString(r.Rest, ""))
 }

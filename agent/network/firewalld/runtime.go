@@ -1,6 +1,7 @@
 package firewalld
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,12 @@ func (l Link) zoneIn(c *Config) (string, error) {
 		return "", fmt.Errorf("the zone %s %s: put %s into a zone that may forward packets", trustedZone, unfit, l.Name)
 	}
 	return "", fmt.Errorf(`the zone %s is not loaded yet, and the zone %s %s: run "firewall-cmd --reload"`, OwnZone, trustedZone, unfit)
+}
+
+// ZoneFor returns the zone that decides about the packets of a link after [Keeper.Pass], or "" if the link cannot get one.
+func (c *Config) ZoneFor(l Link) string {
+	own, _ := l.zoneIn(c)
+	return cmp.Or(c.ChosenZone(l), own)
 }
 
 // NeedsReload reports whether firewalld has no zone yet into which [Keeper.Pass] can put a link.
