@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -17,8 +16,10 @@ import (
 	"github.com/skep-project/skep/internal/containerip"
 )
 
-// maxConfirmations limits the published ports to which a check connects before it believes a failed probe.
-const maxConfirmations = 2
+// maxTriedPorts limits the published ports among which a check looks for one that answers.
+const maxTriedPorts = 2
+
+var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 // AdmitRouterCommand returns the iptables command that lets the processes of a host exchange packets with its router. It does not
 // let containers connect to the host.
@@ -42,7 +43,7 @@ func (i *Inspection) ProbeHost(ctx context.Context, host, router string) {
 	if i.from != "" || !i.servesPorts() {
 		return
 	}
-	addresses := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
+	addresses := []netip.Addr{loopback}
 	if i.have.Address.IsValid() && hasAddress(host, i.have.Address) {
 		addresses = append(addresses, i.have.Address)
 	}
@@ -84,7 +85,10 @@ func (i *Inspection) probePorts(ctx context.Context, host, router string, addres
 	defer listener.Close()
 	for _, a := range addresses {
 		err := connect(host, netip.AddrPortFrom(a, plan.ProbedPort), pings)
-		if err == nil || i.aPortAnswers(host, a) {
+		if err == nil {
+			continue
+		}
+		if _, found := firstAnswering(host, a, i.want.ReadyTCPPorts()); found { // a firewall can admit only the published ports
 			continue
 		}
 		i.faults = append(i.faults, fault{text: describeFailedProbe(a, target, err), outside: true, ipv6: ipv6})
@@ -103,13 +107,14 @@ func describeFailedProbe(at, router netip.Addr, err error) string {
 	return text + fmt.Sprintf(format, router, AdmitRouterCommand(at.Is6()))
 }
 
-// aPortAnswers reports whether one of the first published TCP ports with a ready task accepts a connection at an address. A firewall
-// that admits only the published ports refuses the probe.
-func (i *Inspection) aPortAnswers(host string, a netip.Addr) bool {
-	ports := i.want.ReadyTCPPorts()
-	return slices.ContainsFunc(ports[:min(len(ports), maxConfirmations)], func(port uint16) bool {
-		return connect(host, netip.AddrPortFrom(a, port), 1) == nil
-	})
+// firstAnswering returns the first of some TCP ports that the host reaches at an address.
+func firstAnswering(host string, a netip.Addr, ports []uint16) (port uint16, found bool) {
+	for _, port := range ports[:min(len(ports), maxTriedPorts)] {
+		if connect(host, netip.AddrPortFrom(a, port), 1) == nil {
+			return port, true
+		}
+	}
+	return 0, false
 }
 
 // listen opens a TCP port in a namespace. The kernel completes connections, so nothing needs to accept them. Several checks can
@@ -126,7 +131,7 @@ func listen(ctx context.Context, namespace string, at netip.AddrPort) (l net.Lis
 	return l, err
 }
 
-// connect returns nil when one of some attempts has opened a TCP connection from a namespace.
+// connect returns nil when one of some attempts to connect from a namespace has got an answer.
 func connect(namespace string, to netip.AddrPort, attempts int) error {
 	return netns.Do(namespace, func() (err error) {
 		for range attempts {
@@ -138,8 +143,10 @@ func connect(namespace string, to netip.AddrPort, attempts int) error {
 	})
 }
 
-// connectOnce opens and closes a TCP connection. It does not use package net, which never sees a connection to port 0 as open,
-// because the kernel does not tell the peer of such a socket.
+// connectOnce begins a TCP connection, and resets it instead of sending the last packet of the handshake. So the program that listens
+// normally sees no connection, and cannot count it against the client.
+//
+// It does not use package net, which never sees a connection to port 0 as open, because the kernel does not tell the peer of such a socket.
 func connectOnce(to netip.AddrPort) error {
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
@@ -151,7 +158,11 @@ func connectOnce(to netip.AddrPort) error {
 	}
 	defer os.NewFile(uintptr(descriptor), "probe").Close()
 	timeout := unix.NsecToTimeval(pingTimeout.Nanoseconds())
-	if err := unix.SetsockoptTimeval(descriptor, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &timeout); err != nil {
+	if err := errors.Join(
+		unix.SetsockoptTimeval(descriptor, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &timeout),
+		unix.SetsockoptInt(descriptor, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1),                 // delays that packet by 200 ms
+		unix.SetsockoptLinger(descriptor, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}), // Close sends a reset
+	); err != nil {
 		return err
 	}
 	for {
