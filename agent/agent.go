@@ -151,6 +151,8 @@ type Agent struct {
 	subnets, held []string               // see SetFloating
 	// promotionFault is the argument of SetPromotionFault.
 	promotionFault string
+	// networkFailure is the argument of SetNetworkFailure.
+	networkFailure string
 
 	conditions conditions
 	streams    *streams.Server

@@ -101,6 +101,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
 	d.HostProblems, d.InputFirewall = a.hostProblems, a.inputFirewall
 	d.Address, d.Subnets, d.FloatingAddresses = a.address, a.subnets, a.held
+	a.addNetworkFailure(d)
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()
 	}
