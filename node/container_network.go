@@ -40,6 +40,7 @@ func (n *Node) newContainerNetwork(mem *member, key sealed.Secret) (*containerNe
 	if mem != nil {
 		cfg.OnKeptPorts, cfg.OnFloating = func(ports []string) { mem.agent.SetKeptPorts(ports) }, mem.reportFloating
 		cfg.OnPeers = func(report *dispatchv1.PeerReport) { mem.agent.SetPeers(report) }
+		cfg.OnFailure = func(reason string) { mem.agent.SetNetworkFailure(reason) }
 		me := mem.me
 		at := endpoint{advertise: me.Settings.Advertise}
 		cfg.Address, cfg.PreferIPv6 = cmp.Or(dataAddress(n.addresses(), me.Settings), at.ipv4()), at.isIPv6() && me.Settings.DataPath == ""

@@ -28,7 +28,11 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 	if life == nil {
 		return nil, errInactive()
 	}
-	return life.checkNetwork(ctx, req)
+	out, err := life.checkNetwork(ctx, req)
+	if err == nil && req.GetFrom() == "" {
+		out.Unchecked = append(out.Unchecked, life.network.ProbeNodes()...)
+	}
+	return out, err
 }
 
 // streamHandlers returns the handlers for the streams that managers open to this node.

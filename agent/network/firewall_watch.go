@@ -44,8 +44,9 @@ func (m *Manager) lookAtOwnRules() (lost bool) {
 }
 
 // lookAtForeignRules puts the rules for containers back into the firewalls of other programs.
-func (m *Manager) lookAtForeignRules(ctx context.Context) {
+func (m *Manager) lookAtForeignRules() {
 	m.firewall.foreign.beginLook(time.Now())
-	_ = m.router.PassOtherFirewalls(ctx) // the next check of the host tries again, and logs the error
+	_ = m.router.PassOtherFirewalls() // the next check of the host tries again, and logs the error
+	m.firewalld.wake()
 	m.firewall.foreign.endLook(time.Now())
 }

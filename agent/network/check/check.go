@@ -1,13 +1,13 @@
 // Package check explains in sentences why the packets of containers do not arrive, for "ctl network check".
 //
 // [New] answers what the state alone shows. If [Inspection.NeedsKernel], pass the plan and an [Observation] to
-// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.Ping], [Inspection.ProbeHost] and [Inspection.Response].
+// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.AskFirewalld], [Inspection.Ping], [Inspection.ProbeHost] and
+// [Inspection.Response]. [ProbeNodes] connects to the other nodes as a client.
 //
 // Package router reads the kernel and corrects the differences.
 //
 // Invariants:
-//   - A check changes nothing. It only sends pings between containers, and connects from the host to its router. It connects to a
-//     service only to confirm a fault.
+//   - A check changes nothing. It only sends pings between containers, and begins TCP connections without completing them.
 //   - A response names the parts of the way that the check has not examined.
 package check
 
@@ -21,6 +21,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
@@ -38,6 +39,19 @@ func Outdated() *Inspection {
 	return &Inspection{state: &state.State{}, faults: []fault{{text: text}}}
 }
 
+// Unreadable returns the inspection of a node whose daemon cannot read the kernel. failed is the error of the last change, or nil.
+func Unreadable(err, failed error) *Inspection {
+	unread := fault{text: "the daemon cannot read the network: " + err.Error()}
+	return &Inspection{state: &state.State{}, faults: append(updateFaults(failed), unread)}
+}
+
+func updateFaults(failed error) []fault {
+	if failed == nil {
+		return nil
+	}
+	return []fault{{text: "the daemon cannot update the network: " + failed.Error()}}
+}
+
 // An Inspection compares a state with the kernel, for one request.
 type Inspection struct {
 	down  []uint32 // numbers of the nodes that are down
@@ -52,6 +66,8 @@ type Inspection struct {
 	want   plan.Objects
 	have   Observation
 	faults []fault
+	// firewalld is the result of AskFirewalld.
+	firewalld firewalld.Status
 	// pinged contains the tasks whose pings had a result: an answer or a fault.
 	pinged map[id.ID]bool
 	// hostIsComplete is true if no difference from the plan keeps packets from passing the host.
@@ -98,9 +114,7 @@ func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[ove
 		}
 		i.faults = append(i.faults, bypassFaults(have.Firewalls.Findings)...)
 	}
-	if failed != nil {
-		i.faults = append(i.faults, fault{text: "the daemon cannot update the network: " + failed.Error()})
-	}
+	i.faults = append(i.faults, updateFaults(failed)...)
 }
 
 // OmitEnded removes the faults of this node's containers that have ended: their links and routes end with them.

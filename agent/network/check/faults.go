@@ -53,7 +53,6 @@ func faultsOf(s *state.State, want plan.Objects, have Observation, now time.Time
 		links, settingFaults(have.Settings), tableFaults("router", have.WantRouterTables, have.RouterTables),
 		routeFaults(s, want, have.Objects, broken), ipv6Faults(routeFaults(s, have.WantIPv6, have.IPv6, broken)), addressFaults(s), nodeFaults(s, want, have, now),
 		tableFaults("host", have.WantHostTables, have.HostTables), aliasFaults(have.Unrouted), refusalFaults(have.Firewalls.Findings),
-		firewalldFaults(s, have.Firewalld),
 		connectionFaults("router", have.RouterConnections), connectionFaults("host", have.HostConnections),
 	)
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/nftables"
-	"github.com/skep-project/skep/agent/network/state"
 )
 
 // refusalFaults returns why the firewalls of other programs refuse all packets of containers.
@@ -52,14 +51,20 @@ func uncheckedRules(report nftables.Report, servesPorts bool) (parts []string) {
 	return parts
 }
 
-// firewalldFaults returns why firewalld refuses all connections of containers to the outside, or all those to published ports.
-func firewalldFaults(s *state.State, status firewalld.Status) (faults []fault) {
-	if status.Err != nil {
-		faults = append(faults, fault{text: "firewalld can keep containers from reaching other machines: " + status.Err.Error(), outside: true})
+// AskFirewalld adds the faults of firewalld: why it refuses all connections of containers to the outside, or all those to
+// published ports. It calls read only if the answer depends on the host.
+func (i *Inspection) AskFirewalld(read func() firewalld.Status) {
+	if !i.have.HasRouter || i.from != "" && !i.destination.outside {
+		return
 	}
-	if status.Rules.IsStrict && !status.Rules.HasForwardPorts && s.HasPorts() {
-		faults = append(faults, fault{text: "firewalld rejects all connections to published ports, because /etc/firewalld/firewalld.conf has StrictForwardPorts=yes; " +
-			"set it to no, or add a forward port for each published port", outside: true})
+	add := func(text string) {
+		i.faults, i.hostIsComplete = append(i.faults, fault{text: text, outside: true}), false
 	}
-	return faults
+	i.firewalld = read()
+	if err := i.firewalld.Err; err != nil {
+		add("firewalld can keep containers from reaching other machines: " + err.Error())
+	}
+	if i.firewalld.IsStrict && !i.leadsOutOfSwarm() {
+		add("firewalld rejects connections to published ports, because /etc/firewalld/firewalld.conf has StrictForwardPorts=yes; set it to no, and reload firewalld")
+	}
 }

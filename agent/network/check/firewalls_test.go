@@ -18,27 +18,28 @@ func TestFirewalldIsAFaultOnlyIfItRefusesContainers(t *testing.T) {
 		status firewalld.Status
 		want   string
 	}{
-		"no firewalld":             {},
-		"a zone of the operator":   {status: firewalld.Status{ChosenZone: "internal"}},
-		"strict, but without port": {status: firewalld.Status{Rules: nftables.Firewalld{IsStrict: true}}},
-		"no answer":                {firewalld.Status{Err: errors.New("no answer")}, "firewalld can keep containers from reaching other machines: no answer"},
+		"no firewalld":           {},
+		"a zone of the operator": {status: firewalld.Status{ChosenZone: "internal"}},
+		"strict": {firewalld.Status{IsStrict: true},
+			"firewalld rejects connections to published ports, because /etc/firewalld/firewalld.conf has StrictForwardPorts=yes; set it to no, and reload firewalld"},
+		"no answer": {firewalld.Status{Err: errors.New("no answer")}, "firewalld can keep containers from reaching other machines: no answer"},
 	} {
-		var texts []string
-		for _, f := range firewalldFaults(&state.State{}, tt.status) {
-			texts = append(texts, f.text)
-		}
-		if got := strings.Join(texts, "\n"); got != tt.want {
+		i := Inspection{have: Observation{HasRouter: true}}
+		i.AskFirewalld(func() firewalld.Status { return tt.status })
+		if got := strings.Join(sentences(i.faults), "\n"); got != tt.want {
 			t.Errorf("%s: %q; want %q", name, got, tt.want)
 		}
 	}
 }
 
-func TestTheRulesOfAChosenZoneAreNotChecked(t *testing.T) {
+func TestAChosenZoneAndASlowFirewalldAreNotChecked(t *testing.T) {
 	t.Parallel()
-	i := Inspection{state: &state.State{}, have: Observation{Firewalld: firewalld.Status{ChosenZone: "internal"}}, destination: destination{outside: true}}
-	for _, got := range [][]string{i.uncheckedOfNode(), i.uncheckedOfConnection()} {
-		if !slices.Contains(got, uncheckedZone) {
-			t.Errorf("not checked: %q; want %q among them", got, uncheckedZone)
+	for want, status := range map[string]firewalld.Status{uncheckedZone: {ChosenZone: "internal"}, uncheckedSlow: {IsSlow: true}} {
+		i := Inspection{state: &state.State{}, firewalld: status, destination: destination{outside: true}}
+		for _, got := range [][]string{i.uncheckedOfNode(), i.uncheckedOfConnection()} {
+			if !slices.Contains(got, want) {
+				t.Errorf("not checked: %q; want %q among them", got, want)
+			}
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
@@ -40,7 +39,6 @@ type Observation struct {
 	HostTables, WantHostTables     nftables.Tables
 	// Firewalls describes how the firewalls of other programs treat the packets of containers.
 	Firewalls  nftables.Report
-	Firewalld  firewalld.Status
 	Encryption localv1.LinkEncryption
 	// Handshakes contains the last handshake with each peer; nil if the tunnel does not run.
 	Handshakes map[wgtypes.Key]time.Time

@@ -15,7 +15,7 @@ const maxNames = 5
 
 const (
 	uncheckedZone    = "whether firewalld lets containers reach the outside: the zone of the link " + plan.HostLink + " decides that"
-	uncheckedStrict  = "whether firewalld has a forward port for each published port, which it needs with StrictForwardPorts=yes"
+	uncheckedSlow    = "the settings of firewalld: it has not answered in time"
 	uncheckedOutside = `the way from this host to the address, and single rules of other firewalls: try a connection with "ctl exec"`
 	uncheckedIPv6    = "whether packets over IPv6 arrive at other nodes: the pings use IPv4"
 )
@@ -41,12 +41,7 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 	if len(i.want.Tunnels) > 0 && len(i.state.IPv6Subnets()) > 0 {
 		parts = append(parts, uncheckedIPv6)
 	}
-	if i.have.Firewalld.ChosenZone != "" {
-		parts = append(parts, uncheckedZone)
-	}
-	if i.have.Firewalld.Rules.HasForwardPorts && i.state.HasPorts() {
-		parts = append(parts, uncheckedStrict)
-	}
+	parts = append(parts, i.uncheckedOfFirewalld()...)
 	return append(parts, uncheckedRules(i.have.Firewalls, i.servesPorts())...)
 }
 
@@ -54,11 +49,8 @@ func (i *Inspection) uncheckedOfNode() (parts []string) {
 // kernel covers the whole way to the tasks of this node.
 func (i *Inspection) uncheckedOfConnection() (parts []string) {
 	d := i.destination
-	if d.outside && len(d.tasks) == 0 {
-		if i.have.Firewalld.ChosenZone != "" {
-			parts = append(parts, uncheckedZone)
-		}
-		return append(parts, uncheckedOutside)
+	if i.leadsOutOfSwarm() {
+		return append(i.uncheckedOfFirewalld(), uncheckedOutside)
 	}
 	var tasks []string
 	leavesNode := false
@@ -77,6 +69,21 @@ func (i *Inspection) uncheckedOfConnection() (parts []string) {
 		parts = append(parts, uncheckedIPv6)
 	}
 	return parts
+}
+
+// leadsOutOfSwarm reports whether the check concerns a connection to another machine.
+func (i *Inspection) leadsOutOfSwarm() bool {
+	return i.destination.outside && len(i.destination.tasks) == 0
+}
+
+func (i *Inspection) uncheckedOfFirewalld() []string {
+	switch {
+	case i.firewalld.IsSlow:
+		return []string{uncheckedSlow}
+	case i.firewalld.ChosenZone != "":
+		return []string{uncheckedZone}
+	}
+	return nil
 }
 
 // someOf lists at most maxNames names.

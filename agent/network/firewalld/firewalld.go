@@ -20,6 +20,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/plan"
@@ -49,16 +50,14 @@ func RouterLink(owner string) Link {
 	return Link{Name: plan.HostLink, Sources: sources, Owner: owner}
 }
 
-// A Keeper keeps the packets of a link passing. Its methods must not be called concurrently.
+// A Keeper keeps the packets of a link passing. Only Status may be called concurrently with its other methods.
 type Keeper struct {
 	Link Link
-	// Beside runs the part of Pass that waits for firewalld, on the calling goroutine. May be nil.
-	Beside func(work func() error) error
 
 	// passed is the version of the host's rules before the last Pass that has made all its changes; nil: none.
 	passed  *nftables.Version
-	failed  error // why the last Pass has not made all its changes
-	blocked error // why the chosen zone had no way out at the last Pass
+	failed  atomic.Pointer[error] // why the last Pass has not made all its changes; nil: it has
+	blocked error                 // why the chosen zone had no way out at the last Pass
 }
 
 // Pass makes the changes that are missing. It also fails if the operator has chosen a zone that cannot forward the packets. When it
@@ -71,16 +70,13 @@ func (k *Keeper) Pass(ctx context.Context) error {
 	if k.passed != nil && *k.passed == version {
 		return k.blocked
 	}
-	k.passed, k.failed, k.blocked = nil, nil, nil
-	if err := withFirewalld(ctx, func(b *bus) error {
-		if k.Beside == nil {
-			return k.pass(ctx, b)
-		}
-		return k.Beside(func() error { return k.pass(ctx, b) })
-	}); err != nil {
-		k.failed = fmt.Errorf("let the packets from %s pass firewalld: %w", k.Link.Name, err)
-		return k.failed
+	k.passed, k.blocked = nil, nil
+	if err := withFirewalld(ctx, func(b *bus) error { return k.pass(ctx, b) }); err != nil {
+		err = fmt.Errorf("let the packets from %s pass firewalld: %w", k.Link.Name, err)
+		k.failed.Store(&err)
+		return err
 	}
+	k.failed.Store(nil)
 	k.passed = &version
 	return k.blocked
 }
@@ -102,7 +98,8 @@ func (k *Keeper) pass(ctx context.Context, b *bus) error {
 
 // Release takes the link out of the zones into which Pass has put it. The permanent zone stays.
 func (k *Keeper) Release(ctx context.Context) error {
-	k.passed, k.failed = nil, nil
+	k.passed = nil
+	k.failed.Store(nil)
 	err := withFirewalld(ctx, func(b *bus) error {
 		c, err := b.readConfig(ctx)
 		if err != nil {
@@ -122,17 +119,26 @@ type Status struct {
 	ChosenZone string
 	// Err is why firewalld may reject all packets from the link to other machines.
 	Err error
-	// Rules describes the rules of firewalld in the kernel.
-	Rules nftables.Firewalld
+	// IsStrict is true if firewalld rejects the connections to published ports.
+	IsStrict bool
+	// IsSlow is true if firewalld has not answered before the end of the context. Only Err is known then, from the last Pass.
+	IsSlow bool
 }
 
 // Status examines firewalld, and changes nothing.
 func (k *Keeper) Status(ctx context.Context) Status {
 	c, err := Read(ctx)
-	if c == nil {
+	var failed error
+	if last := k.failed.Load(); last != nil {
+		failed = *last
+	}
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return Status{Err: failed, IsSlow: true}
+	case c == nil:
 		return Status{Err: err}
 	}
-	return Status{ChosenZone: c.ChosenZone(k.Link), Rules: c.Rules, Err: cmp.Or(k.failed, k.Link.obstacle(c))}
+	return Status{ChosenZone: c.ChosenZone(k.Link), IsStrict: c.Rules.IsStrict, Err: cmp.Or(failed, k.Link.obstacle(c))}
 }
 
 // obstacle returns why firewalld rejects all packets from the link to other machines, or nil.

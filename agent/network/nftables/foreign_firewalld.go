@@ -17,8 +17,7 @@ const (
 	firewalldTable = "firewalld"
 	// firewalldIptablesChain is a chain that firewalld has if it uses iptables.
 	firewalldIptablesChain = "FORWARD_direct"
-	// firewalldStrictChain decides about translated connections if firewalld has StrictForwardPorts=yes. It has a rule for each
-	// forward port of the operator, and one that rejects the rest.
+	// firewalldStrictChain decides about translated connections if firewalld has StrictForwardPorts=yes.
 	firewalldStrictChain = "filter_FORWARD_dnat"
 )
 
@@ -32,9 +31,8 @@ type Firewalld struct {
 	HasTable bool
 	// HasIptablesChains is true if iptables has chains of firewalld. They can also come from a saved rule set.
 	HasIptablesChains bool
-	// IsStrict is true if firewalld rejects the connections to published ports, except to its own forward ports. HasForwardPorts is
-	// true if it then has any.
-	IsStrict, HasForwardPorts bool
+	// IsStrict is true if firewalld rejects the connections to published ports.
+	IsStrict bool
 }
 
 // ReadFirewalld looks for the rules of firewalld in the namespace of the calling thread.
@@ -52,11 +50,6 @@ func ReadFirewalld(ctx context.Context) (Firewalld, error) {
 		HasTable:          hasChain(unix.NFPROTO_INET, firewalldTable, "filter_FORWARD"),
 		HasIptablesChains: hasChain(unix.NFPROTO_IPV4, "filter", firewalldIptablesChain),
 		IsStrict:          hasChain(unix.NFPROTO_INET, firewalldTable, firewalldStrictChain),
-	}
-	if f.IsStrict {
-		rules, err := askNftables(unix.NFPROTO_INET, unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, unix.NLM_F_DUMP,
-			textAttribute(unix.NFTA_RULE_TABLE, firewalldTable), textAttribute(unix.NFTA_RULE_CHAIN, firewalldStrictChain))
-		f.HasForwardPorts, errs = len(rules) > 1, append(errs, err)
 	}
 	if !f.HasTable && !f.HasIptablesChains {
 		legacy, _ := legacyFirewalls[0].read(ctx, Exception{}) // AcceptLegacy reports errors

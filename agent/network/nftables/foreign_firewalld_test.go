@@ -38,7 +38,6 @@ func TestFirewalldIsRecognizedByItsChains(t *testing.T) {
 		"table ip filter { chain FORWARD_direct { }; }":   {HasIptablesChains: true},
 		table + "}": {HasTable: true},
 		table + "chain other { accept; }; chain filter_FORWARD_dnat { reject; }; }": {HasTable: true, IsStrict: true},
-		table + "chain filter_FORWARD_dnat { tcp dport 80 accept; reject; }; }":     {HasTable: true, IsStrict: true, HasForwardPorts: true},
 	} {
 		run(t, host, "flush ruleset\n"+rules, "nft", "-f", "-")
 		var got Firewalld

@@ -78,11 +78,7 @@ func (r *Router) apply(ctx context.Context, c *comparison) (map[id.ID]error, err
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err
 	}
-	results, err := r.correct(ctx, c, host, router, next, closed)
-	if errors.Is(err, ErrGaveWay) {
-		return nil, err
-	}
-	return results, errors.Join(err, r.passFirewalld(ctx)) // last, because it can be slow, and Avoid needs a finished comparison
+	return r.correct(ctx, c, host, router, next, closed)
 }
 
 // correct makes the objects match next. It can give way between the steps whose time grows with the number of tasks.

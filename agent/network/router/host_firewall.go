@@ -1,9 +1,6 @@
 package router
 
 import (
-	"context"
-	"errors"
-
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
 )
@@ -33,18 +30,20 @@ func (r *Router) HasLostHostRules() bool {
 	return err != nil || now.IsZero() || now != r.hostRules
 }
 
-// PassOtherFirewalls puts the rules for containers in their place in the nftables of other programs, and the link to the router
-// into its zone of firewalld. It changes nothing else.
-func (r *Router) PassOtherFirewalls(ctx context.Context) error {
+// PassOtherFirewalls puts the rules for containers in their place in the nftables of other programs. It changes nothing else.
+func (r *Router) PassOtherFirewalls() error {
 	if !r.HasHostRules() {
 		return nil
 	}
-	err := netns.Do(r.cfg.HostNamespace, func() error {
+	return netns.Do(r.cfg.HostNamespace, func() error {
 		if r.hostFirewall.IsCurrent() {
 			return nil
 		}
 		_, err := routerException.AcceptForwarded()
 		return err
 	})
-	return errors.Join(err, r.passFirewalld(ctx))
 }
+
+// RemoveFromFirewalld deletes the rules that version 0.3 has put into the table of firewalld. The caller's thread is in the host's
+// namespace.
+func RemoveFromFirewalld() error { return routerException.RemoveFromFirewalld() }

@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -25,7 +24,6 @@ import (
 	"github.com/skep-project/skep/agent/network/tunnel"
 	"github.com/skep-project/skep/internal/containerip"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -61,10 +59,7 @@ func (r *Router) observe(ctx context.Context, s *state.State, attached map[id.ID
 	if err == nil {
 		err = netns.Do(r.cfg.HostNamespace, func() error { return observeSockets(&have, s.Port, want.Host) })
 	}
-	if err != nil {
-		return want, have, rpc.Errorf(errdefs.ErrUnavailable, "read the container network: %v", err)
-	}
-	return want, have, nil
+	return want, have, err
 }
 
 // observeHost adds the host's objects to have, and returns the plan, which depends on them.
@@ -87,10 +82,7 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	if err := host.observeAliases(have, s, plan.Aliases); err != nil {
 		return want, err
 	}
-	if err := host.Do(func() error {
-		have.Firewalld = r.firewalld.Status(ctx)
-		return observeHostSettings(ctx, have, &u)
-	}); err != nil {
+	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err
 	}
 	routing, err := r.planRouting(ctx, host, slices.Collect(maps.Keys(s.Floating)))

@@ -134,7 +134,6 @@ type Router struct {
 	// legacyLayout is the last one that acceptLegacy has checked. legacyErr is why that call has failed, or empty.
 	legacyLayout nftables.LegacyLayout
 	legacyErr    string
-	firewalld    firewalldKeeper
 	// listeners contains those of the last logListeners, which was at listenersLogged.
 	listeners       map[check.Listener]none
 	listenersLogged time.Time
@@ -149,7 +148,7 @@ func New(cfg Config) *Router {
 	if cfg.HostNamespace == "" {
 		cfg.HostNamespace = netns.Current
 	}
-	return &Router{cfg: cfg, key: cfg.Key, firewalld: newFirewalldKeeper(cfg)}
+	return &Router{cfg: cfg, key: cfg.Key}
 }
 
 // Namespace returns the path of the router's namespace, which exists while the node has a network. It is safe for
@@ -254,7 +253,6 @@ func (r *Router) Remove(ctx context.Context) error {
 	if err := host.Do(deleteCopies); err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
 	}
-	r.releaseFirewalld(ctx)
 	if err := host.deleteHostFlows(nil, nil, nil); err != nil {
 		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "UDP clients of former ports may not reach this host until they pause", slog.Any("err", err))
 	}

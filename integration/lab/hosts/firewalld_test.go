@@ -102,6 +102,7 @@ func (s firewalldStage) tell() {
 		{name: "a rich rule that drops a client is reported with a rule that holds", run: firewalldStage.dropClient},
 		{name: "the commands of the manual limit a published port", run: firewalldStage.limitPort, long: true},
 		{name: "a policy of the operator holds", run: firewalldStage.limitContainers, long: true},
+		{name: "an ipset and a policy that cut off containers are reported", run: firewalldStage.cutOffContainers, long: true},
 		{name: "containers work after a restart of firewalld, also without the daemon, and after a reboot", run: firewalldStage.restart, long: true},
 		{name: "a zone that the operator has chosen stays", run: firewalldStage.chooseZone, long: true},
 		{name: "the removal of the package leaves nothing", run: firewalldStage.uninstall, long: true},
@@ -168,6 +169,22 @@ func (s firewalldStage) limitContainers() {
 		`$policy --add-rich-rule="rule family=ipv4 destination address=$stranger reject" && firewall-cmd --reload`)
 	s.expectRefused(append([]string{containerToStranger}, hostPortsClosed...)...)
 	s.node("firewall-cmd --permanent --delete-policy=limit")
+}
+
+func (s firewalldStage) cutOffContainers() {
+	expectFault := func(inNetworkCheck, inHostCheck string, refused ...string) {
+		s.Helper()
+		s.expectRefused(append(refused, hostPortsClosed...)...)
+		s.Until("m1", "ctl network check || true", inNetworkCheck)
+		s.MustExit("m1", "ctl host check", 1, inHostCheck)
+	}
+	s.node("firewall-cmd --permanent --new-ipset=bogons --type=hash:net && firewall-cmd --permanent --ipset=bogons --add-entry=169.254.0.0/16 && " +
+		"firewall-cmd --reload && firewall-cmd --zone=drop --add-source=ipset:bogons")
+	expectFault("you have chosen the zone drop", "their zone drop", containerToClient, containerToStranger, containerToOpenPort)
+	s.node(`policy="firewall-cmd --permanent --policy=all"; firewall-cmd --permanent --new-policy=all && $policy --add-ingress-zone=ANY && $policy --add-egress-zone=ANY && ` +
+		`$policy --set-target=REJECT && firewall-cmd --reload`)
+	expectFault("the policy all refuses all packets", "the target REJECT of the policy all", containerToClient, containerToStranger)
+	s.node("firewall-cmd --permanent --delete-policy=all")
 }
 
 func (s firewalldStage) restart() {
