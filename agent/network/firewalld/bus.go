@@ -21,6 +21,8 @@ const (
 	configPath  dbus.ObjectPath = runtimePath + "/config"
 )
 
+const getProperty = "org.freedesktop.DBus.Properties.Get"
+
 // callTimeout limits the wait for one answer. firewalld does not answer while it starts or reloads, which takes a few seconds.
 // After the timeout, all further calls on the connection fail at once.
 const callTimeout = 15 * time.Second
@@ -80,7 +82,7 @@ func (b *bus) call(ctx context.Context, object dbus.ObjectPath, method string, r
 
 // readOption returns an option of firewalld.conf.
 func (b *bus) readOption(ctx context.Context, name string) (value string, err error) {
-	err = b.callAny(ctx, configPath, "org.freedesktop.DBus.Properties.Get", &value, busName+".config", name)
+	err = b.callAny(ctx, configPath, getProperty, &value, busName+".config", name)
 	return value, err
 }
 

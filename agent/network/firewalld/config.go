@@ -34,6 +34,8 @@ type Config struct {
 	Rules  nftables.Firewalld
 	// RestoresLinks is true with FlushAllOnReload=no. A reload then keeps the runtime links of a zone, but not the rich rules.
 	RestoresLinks bool
+	// IsBeforeVersion2 is true if a policy selects the links of its ingress zones, also where another zone has the source of a packet.
+	IsBeforeVersion2 bool
 	// Uplinks contains the links of the host's default routes.
 	Uplinks []string
 }
@@ -104,6 +106,11 @@ func (b *bus) readConfig(ctx context.Context) (*Config, error) {
 	if err := b.readSets(ctx, c); err != nil {
 		return nil, err
 	}
+	var version string
+	if err := b.callAny(ctx, runtimePath, getProperty, &version, busName, "version"); err != nil {
+		return nil, err
+	}
+	c.IsBeforeVersion2 = strings.HasPrefix(version, "0.") || strings.HasPrefix(version, "1.")
 	flushes, err := b.readOption(ctx, "FlushAllOnReload")
 	if err != nil {
 		return nil, err

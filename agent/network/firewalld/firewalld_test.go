@@ -182,6 +182,18 @@ func TestAnIpsetThatContainsTheLinkChoosesItsZone(t *testing.T) {
 	}
 }
 
+func TestBeforeVersion2TheOwnPolicyAlsoForwardsTheSourcesOfAnotherZone(t *testing.T) {
+	t.Parallel()
+	c := newConfig(map[string]Zone{OwnZone: {Description: descriptionPrefix, Interfaces: []string{"skep0"}}, "drop": {Target: "DROP", Sources: []string{"169.254.0.0/16"}}})
+	c.Policies[OwnPolicy] = Policy{Ingress: []string{OwnZone}, Egress: []string{anyZone}, Zone: Zone{Target: targetAccept}}
+	for _, isOld := range []bool{false, true} {
+		c.IsBeforeVersion2 = isOld
+		if err := testLink.obstacle(c); (err == nil) != isOld {
+			t.Errorf("before version 2: %v; got %v", isOld, err)
+		}
+	}
+}
+
 func TestTheIpsetsOfZonesAndRulesAreRead(t *testing.T) {
 	t.Parallel()
 	c := newConfig(map[string]Zone{"drop": {Sources: []string{"ipset:a", "192.0.2.1"}, RichRules: []string{`rule source NOT ipset="b" drop`}}})

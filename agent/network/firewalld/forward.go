@@ -22,7 +22,7 @@ func (c *Config) MayForward(l Link, zone string) bool {
 		return true
 	}
 	for _, p := range c.Policies {
-		if c.leadsOutsideFrom(zone, p) && c.mayAccept(p, l) {
+		if c.leadsOutsideFrom(l, zone, p) && c.mayAccept(p, l) {
 			return true
 		}
 	}
@@ -42,7 +42,7 @@ func (c *Config) BlockingPolicy(l Link) string {
 		if forwardsItself && p.Priority > 0 { // the rules of the zone have the priority 0, but its target comes last
 			break
 		}
-		if !c.leadsOutsideFrom(zone, p) {
+		if !c.leadsOutsideFrom(l, zone, p) {
 			continue
 		}
 		switch c.firstVerdict(p, l.Sources[0]) {
@@ -88,10 +88,11 @@ func (c *Config) firstVerdict(p Policy, source netip.Prefix) verdict {
 	return noVerdict
 }
 
-// leadsOutsideFrom reports whether a policy selects the packets from a zone along at least one default route.
-func (c *Config) leadsOutsideFrom(zone string, p Policy) bool {
+// leadsOutsideFrom reports whether a policy selects the packets from a link in a zone along at least one default route.
+func (c *Config) leadsOutsideFrom(l Link, zone string, p Policy) bool {
 	fromZone := slices.Contains(p.Ingress, zone) || slices.Contains(p.Ingress, anyZone)
-	return fromZone && slices.ContainsFunc(p.Egress, c.leadsOutside)
+	fromLink := c.IsBeforeVersion2 && slices.Contains(p.Ingress, c.ZoneOf(l.Name))
+	return (fromZone || fromLink) && slices.ContainsFunc(p.Egress, c.leadsOutside)
 }
 
 // coversOutside reports whether a policy selects the packets along all default routes.

@@ -5,6 +5,7 @@ package hosts
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -102,7 +103,8 @@ func (s firewalldStage) tell() {
 		{name: "a rich rule that drops a client is reported with a rule that holds", run: firewalldStage.dropClient},
 		{name: "the commands of the manual limit a published port", run: firewalldStage.limitPort, long: true},
 		{name: "a policy of the operator holds", run: firewalldStage.limitContainers, long: true},
-		{name: "an ipset and a policy that cut off containers are reported", run: firewalldStage.cutOffContainers, long: true},
+		{name: "an ipset that cuts off containers is reported", run: firewalldStage.dropBogons, long: true},
+		{name: "a policy that cuts off containers is reported", run: firewalldStage.rejectAll, long: true},
 		{name: "containers work after a restart of firewalld, also without the daemon, and after a reboot", run: firewalldStage.restart, long: true},
 		{name: "a zone that the operator has chosen stays", run: firewalldStage.chooseZone, long: true},
 		{name: "the removal of the package leaves nothing", run: firewalldStage.uninstall, long: true},
@@ -171,19 +173,30 @@ func (s firewalldStage) limitContainers() {
 	s.node("firewall-cmd --permanent --delete-policy=limit")
 }
 
-func (s firewalldStage) cutOffContainers() {
-	expectFault := func(inNetworkCheck, inHostCheck string, refused ...string) {
-		s.Helper()
-		s.expectRefused(append(refused, hostPortsClosed...)...)
-		s.Until("m1", "ctl network check || true", inNetworkCheck)
-		s.MustExit("m1", "ctl host check", 1, inHostCheck)
+// expectCutOff expects that containers do not reach other machines, and a text from each check.
+func (s firewalldStage) expectCutOff(inNetworkCheck, inHostCheck string, alsoRefused ...string) {
+	s.Helper()
+	s.expectRefused(slices.Concat([]string{containerToClient, containerToStranger}, alsoRefused, hostPortsClosed)...)
+	s.Until("m1", "ctl network check || true", inNetworkCheck)
+	s.MustExit("m1", "ctl host check", 1, inHostCheck)
+}
+
+func (s firewalldStage) dropBogons() {
+	if strings.HasPrefix(s.node("firewall-cmd --version"), "2.") {
+		return // that firewalld brings its own nftables, and the nft of the host can crash on its sets
 	}
 	s.node("firewall-cmd --permanent --new-ipset=bogons --type=hash:net && firewall-cmd --permanent --ipset=bogons --add-entry=169.254.0.0/16 && " +
 		"firewall-cmd --reload && firewall-cmd --zone=drop --add-source=ipset:bogons")
-	expectFault("you have chosen the zone drop", "their zone drop", containerToClient, containerToStranger, containerToOpenPort)
+	s.expectRefused(append([]string{containerToOpenPort}, hostPortsClosed...)...) // before version 2, the policy skep-out still applies
+	s.node("ctl network check && firewall-cmd --policy=skep-out --remove-ingress-zone=skep")
+	s.expectCutOff("you have chosen the zone drop", "their zone drop", containerToOpenPort)
+	s.node("firewall-cmd --permanent --delete-ipset=bogons")
+}
+
+func (s firewalldStage) rejectAll() {
 	s.node(`policy="firewall-cmd --permanent --policy=all"; firewall-cmd --permanent --new-policy=all && $policy --add-ingress-zone=ANY && $policy --add-egress-zone=ANY && ` +
 		`$policy --set-target=REJECT && firewall-cmd --reload`)
-	expectFault("the policy all refuses all packets", "the target REJECT of the policy all", containerToClient, containerToStranger)
+	s.expectCutOff("the policy all refuses all packets", "the target REJECT of the policy all")
 	s.node("firewall-cmd --permanent --delete-policy=all")
 }
 
