@@ -89,7 +89,7 @@ func processOf(h *host) testContainer {
 func TestALimitedPortAnswersOnlyItsClients(t *testing.T) {
 	s := newLimitedSwarm(t, newWire(t), "10.99.0.200", "fd99::200")
 	everywhere := append(limitedOverIPv4, limitedOverIPv6...)
-	serveOn(t, s.h1.kernel, "a process of the host", ":8080")
+	stopProcess := serveOn(t, s.h1.kernel, "a process of the host", ":8080")
 	t.Run("at each node, floating address and host port", func(t *testing.T) {
 		expectOpen(t, s.office, everywhere...)
 		expect(t, s.office, "10.99.0.11:8080", "db saw 10.99.0.200")
@@ -122,6 +122,12 @@ func TestALimitedPortAnswersOnlyItsClients(t *testing.T) {
 		serveOn(t, s.office.kernel, "office", ":8080")
 		expectOpen(t, s.app, "10.99.0.200:8080") // the same port of a machine outside
 	})
+	t.Run("and no container at an address that the swarm does not know", func(t *testing.T) {
+		s.h2.shell("ip route add local 10.98.0.0/24 dev lo; ip address add fd98::12/128 dev lo")
+		s.h1.shell("ip route add 10.98.0.0/24 via 10.99.0.12; ip route add fd98::12 via fd99::12")
+		expectOpen(t, s.app, "10.98.0.12:8000", "[fd98::12]:8000")
+		expectClosed(t, s.app, "10.98.0.12:8080", "[fd98::12]:8080", "10.98.0.12:9090", "[fd98::12]:9090")
+	})
 	t.Run("as the network check knows", func(t *testing.T) {
 		for to, refused := range map[string]bool{":8080": true, "10.99.0.100:9090": true, ":8000": false} {
 			out, err := s.h1.manager.Check(t.Context(), &localv1.CheckNetworkRequest{From: "app", To: to})
@@ -140,12 +146,13 @@ func TestALimitedPortAnswersOnlyItsClients(t *testing.T) {
 		s.AllHosts[0].Older = false
 	})
 	t.Run("also if that is the loopback address", func(t *testing.T) {
+		stopProcess()
 		s.limit("127.0.0.1")
 		expectOpen(t, processOf(s.h1), "127.0.0.1:8080")
 		expectOpen(t, processOf(s.h2), "127.0.0.1:8080", "127.0.0.1:9090")
-		expectClosed(t, processOf(s.h1), "10.99.0.11:8080")
+		expectClosed(t, processOf(s.h2), "10.99.0.12:8080", "[::1]:8080", "[::1]:9090")
 		expectClosed(t, s.office, everywhere...)
-		expectClosed(t, s.app, "169.254.77.1:8080", "10.99.0.11:8080")
+		expectClosed(t, s.db, "169.254.77.1:8080", "10.99.0.12:8080", "10.99.0.12:9090")
 	})
 	t.Run("but not through a task on an older node", func(t *testing.T) {
 		s.task.OnOlderNode = true
@@ -153,6 +160,37 @@ func TestALimitedPortAnswersOnlyItsClients(t *testing.T) {
 		expectClosed(t, processOf(s.h1), "127.0.0.1:8080")
 		expectOpen(t, processOf(s.h1), "127.0.0.1:8000")
 	})
+}
+
+func TestAPortForLoopbackLeavesTheOtherAddressesToTheHost(t *testing.T) {
+	s := newLimitedSwarm(t, newWire(t), "127.0.0.1", "::1")
+	serveOn(t, s.h1.kernel, "process", "10.99.0.11:8080")
+	serveOn(t, s.h1.kernel, "process", "[fd99::11]:8080")
+	serveOn(t, s.h2.kernel, "process", "10.99.0.12:8080")
+	ofProcesses := []string{"10.99.0.11:8080", "[fd99::11]:8080", "10.99.0.12:8080"}
+	for _, client := range []testContainer{s.stranger, s.app, processOf(s.h1)} {
+		expectServer(t, client.kernel, "process", ofProcesses...)
+	}
+	expectServer(t, s.h1.kernel, "db", "127.0.0.1:8080", "[::1]:8080")
+	expectServer(t, s.h2.kernel, "db", "127.0.0.1:9090", "[::1]:9090")
+	if out, err := s.h1.manager.Check(t.Context(), &localv1.CheckNetworkRequest{}); err != nil || len(out.GetFaults()) > 0 {
+		t.Errorf("faults %q, %v; want none", out.GetFaults(), err)
+	}
+	s.Team(s.Services[1])
+	s.apply()
+	expectClosed(t, s.app, ofProcesses...)
+}
+
+func TestAContainerOfATeamDoesNotReachALimitedPort(t *testing.T) {
+	s := newLimitedSwarm(t, newWire(t), "0.0.0.0/0", "::/0")
+	s.Team(s.Services[0])
+	s.Team(s.Services[1]).NodePorts = []*dispatchv1.PortRange{{First: 8000, Last: 9090}}
+	s.apply()
+	for _, c := range []testContainer{s.app, s.db} {
+		expectOpen(t, c, "10.99.0.11:8000", "10.99.0.12:8000")
+		expectClosed(t, c, append(limitedOverIPv4, limitedOverIPv6...)...)
+	}
+	expectOpen(t, s.office, limitedOverIPv4...)
 }
 
 func TestANarrowerLimitEndsOnlyTheConnectionsOfTheRemovedClients(t *testing.T) {

@@ -43,10 +43,14 @@ func (p *Plans) addLimits(s *state.State) {
 		}
 		p.limitPort(RouterAddress.Addr(), port.NodePort, limit)
 		p.limitPort(containerip.ToIPv6(RouterAddress.Addr()), port.NodePort, limit)
+		if limit.IsLoopbackOnly() {
+			p.IPv4.publishOnLoopback(port.NodePort)
+			p.IPv6.publishOnLoopback(port.NodePort)
+		}
 	}
 	for _, svc := range s.Services.All() {
 		for _, port := range svc.Ports {
-			if port.Limit != nil {
+			if port.Limit != nil && !port.Limit.IsLoopbackOnly() {
 				p.IPv4.Host.addIfLoaded(Element{"limited_swarm_ports", port.String()})
 				p.IPv6.Host.addIfLoaded(Element{"limited_swarm_ports", port.String()})
 			}
@@ -66,6 +70,16 @@ func (p *Plans) limitPort(at netip.Addr, port state.NodePort, limit *state.Limit
 		p.routerFor(at).Elements[e] = ""
 		p.hostFor(at).addIfLoaded(e)
 	}
+}
+
+// publishOnLoopback leaves a port at the other addresses of the nodes to their processes. The containers of teams must not reach those.
+func (o *Objects) publishOnLoopback(port state.NodePort) {
+	key := port.String()
+	o.Host.addIfLoaded(Element{"loopback_ports", key})
+	delete(o.Host.Elements, Element{"ports", key})
+	delete(o.Router.Elements, Element{"own_ports", key})
+	delete(o.Router.Elements, Element{"swarm_ports", key})
+	delete(o.ports, port) // a probe arrives at another address
 }
 
 // addLimitedNodes adds the elements that keep containers from the limited ports of other nodes.

@@ -55,10 +55,27 @@ func TestTasksThatShareAHostPortAdmitOnlyTheClientsOfAll(t *testing.T) {
 	}
 }
 
+func TestTheOpenHostPortsOfOtherNodesChangeOnlyAStateWithTeams(t *testing.T) {
+	t.Parallel()
+	for _, hasTeam := range []bool{false, true} {
+		swarm, _ := networktest.Example()
+		if hasTeam {
+			swarm.Teams = []*dispatchv1.NetworkTeam{{Id: id.New().Bytes()}}
+		}
+		stateWith := func(ports ...*modelv1.PublishedPort) *state.State {
+			swarm.AllHosts = []*dispatchv1.NetworkHost{{Addresses: []string{"10.99.0.11"}, Ports: ports}}
+			return networktest.Parse(t, swarm.StateOf(2))
+		}
+		if _, onlyServices := stateWith().Changes(stateWith(&modelv1.PublishedPort{Published: 80, Target: 80})); onlyServices == hasTeam {
+			t.Errorf("with a team: %t; all rules must be compared: %t", hasTeam, !onlyServices)
+		}
+	}
+}
+
 // drawLimits returns a copy of a state in which some services and tasks have limited ports instead of open ones.
 func drawLimits(t *rapid.T, in *dispatchv1.NetworkState) *dispatchv1.NetworkState {
 	limit := func(open, limited *[]*modelv1.PublishedPort) {
-		from := rapid.SampledFrom([][]string{nil, {"10.0.0.0/8"}, {"10.1.0.0/16", "::1"}}).Draw(t, "from")
+		from := rapid.SampledFrom([][]string{nil, {"10.0.0.0/8"}, {"10.1.0.0/16", "::1"}, {"127.0.0.1"}}).Draw(t, "from")
 		if from == nil {
 			return
 		}

@@ -27,6 +27,11 @@ func newLimit(ranges []netip.Prefix) *Limit {
 	return l
 }
 
+// IsLoopbackOnly reports whether only the host itself may connect, at a loopback address. l may be nil.
+func (l *Limit) IsLoopbackOnly() bool {
+	return l != nil && len(l.Clients) > 0 && !slices.ContainsFunc(l.Clients, func(p netip.Prefix) bool { return !p.Addr().IsLoopback() })
+}
+
 // intersect returns the limit for the clients that both admit. l may be nil.
 func (l *Limit) intersect(other *Limit) *Limit {
 	if l == nil || slices.Equal(l.Clients, other.Clients) {

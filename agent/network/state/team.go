@@ -27,7 +27,7 @@ type PortRange struct{ First, Last uint32 }
 // A Host is the host of any node of the swarm.
 type Host struct {
 	Addresses []netip.Addr
-	Ports     []Port // that tasks publish only there, for all clients
+	Ports     []Port // that tasks publish only there, for all clients; nil without teams on this node
 	// LimitedPorts contains those for some clients only. They lack their Limit.
 	LimitedPorts []Port
 	// Older is true if its agent lets containers reach limited ports from the addresses of the host.
@@ -68,6 +68,9 @@ func (s *State) addHosts(in *dispatchv1.NetworkState) error {
 	var errs []error
 	for _, m := range in.GetHosts() {
 		h, err := parseHost(m)
+		if len(s.Teams) == 0 { // only the rules for teams use them, and each change of a host needs a full comparison
+			h.Ports = nil
+		}
 		s.Hosts, errs = append(s.Hosts, h), append(errs, wrap("host", fmt.Sprintf("%x", m.GetNode()), err))
 	}
 	return errors.Join(errs...)
