@@ -24,7 +24,9 @@ const ownKeys = "canary, csi-controller, csi-node, exclusive, health-allow-loopb
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
 	own, isMapping := value.(map[string]any)
-	if !isMapping && value != nil {
+	if !isMapping && len(clientsIn(ownKey, value)) > 0 {
+		t.misplacedLimit(out.Path.With(ownKey))
+	} else if !isMapping && value != nil {
 		t.unsupported(out.Path.With(ownKey), "want a mapping with some of the keys %s", ownKeys)
 	}
 	for _, key := range slices.Sorted(maps.Keys(own)) {
@@ -46,7 +48,11 @@ func (t *translator) setExtension(out *Service, value any) {
 		case "identity":
 			out.Template.Identity = t.identity(at, own[key])
 		default:
-			t.unsupported(at, "want one of the keys %s", ownKeys)
+			if len(clientsIn(key, own[key])) > 0 {
+				t.misplacedLimit(at)
+			} else {
+				t.unsupported(at, "want one of the keys %s", ownKeys)
+			}
 		}
 	}
 	if value, ok := own[allowLoopbackKey]; ok {
@@ -90,7 +96,7 @@ func (t *translator) checkExtensionsIn(at Path, part reflect.Value) {
 			switch {
 			case field.Type == reflect.TypeFor[types.Extensions]():
 				for _, name := range sortedKeys(part.Field(i)) {
-					t.checkExtensionKey(at, name.String())
+					t.checkExtension(at, name.String(), part.Field(i).MapIndex(name).Interface())
 				}
 			case field.Anonymous: // its keys belong to the same level
 				t.checkExtensionsIn(at, part.Field(i))
@@ -143,17 +149,21 @@ func (t *translator) checkChosenKeys(at Path, mapping reflect.Value) {
 	}
 }
 
-// checkExtensionKey checks one key of the part at.
-func (t *translator) checkExtensionKey(at Path, key string) {
+// checkExtension checks one key of the part at.
+func (t *translator) checkExtension(at Path, key string, value any) {
 	isService := len(at) == 2 && at[0] == "services"
 	isPort := len(at) == 4 && at[0] == "services" && at[2] == "ports"
 	switch {
 	case !isOwnKey(key):
-	case key != ownKey && isPort:
+		t.checkForeignLimit(at, key, value)
+	case key == ownKey && (isService || isPort):
+	case isPort:
 		t.fault(at.With(key), "want the key x-skep, such as x-skep: {from: [192.168.7.0/24]}")
+	case len(clientsIn(key, value)) > 0:
+		t.misplacedLimit(at.With(key))
 	case key != ownKey:
 		t.unsupported(at.With(key), "want the key x-skep, with a mapping of its settings, such as x-skep: {exclusive: true}")
-	case !isService && !isPort:
+	default:
 		t.unsupported(at.With(key), "want it directly below the service, beside image")
 	}
 }

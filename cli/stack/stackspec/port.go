@@ -34,7 +34,7 @@ func (t *translator) setPorts(at Path, out Service, ports []types.ServicePortCon
 		case p.Published == "" || !repeated:
 			published[key] = i
 		case differOnlyInLoopback(ports[first], p):
-			translated[first].From = append(translated[first].From, port.GetFrom()...)
+			translated[first].From = slices.Compact(slices.Sorted(slices.Values(slices.Concat(translated[first].GetFrom(), port.GetFrom()))))
 			continue
 		default:
 			t.fault(at, "port %s is already published by this service", key)

@@ -40,3 +40,47 @@ func TestAPortHasItsClientsOrAFaultThatCannotBeIgnored(t *testing.T) {
 		}
 	}
 }
+
+func TestALimitUnderAWrongKeyIsAFaultThatCannotBeIgnored(t *testing.T) {
+	t.Parallel()
+	office := []any{"192.168.7.0/24"}
+	limit := map[string]any{"from": office}
+	const fault, warning, nothing = "fault", "warning", "nothing"
+	for _, tt := range []struct {
+		inPort bool
+		key    string
+		value  any
+		want   string
+	}{
+		{true, "x-skpe", limit, fault},
+		{true, "x-kep", limit, fault},
+		{true, "x-from", office, fault},
+		{false, "x-from", "::1", fault},
+		{false, "x-skep", limit, fault},
+		{false, "x-skep", []any{limit}, fault},
+		{false, "x-skep", map[string]any{"ports": []any{limit}}, fault},
+		{false, "x-Skep", limit, fault},
+		{false, "x-skep.from", office, fault},
+		{true, "x-firewall", limit, warning},
+		{true, "x-from", "the old stack", nothing},
+		{true, "x-step", map[string]any{"from": "build"}, nothing},
+	} {
+		stack := translate(web(func(s *types.ServiceConfig) {
+			s.Ports = []types.ServicePortConfig{{Published: "5432", Target: 5432}}
+			if own := (types.Extensions{tt.key: tt.value}); tt.inPort {
+				s.Ports[0].Extensions = own
+			} else {
+				s.Extensions = own
+			}
+		}), "services")
+		got := nothing
+		if len(stack.Faults) > 0 {
+			got = fault
+		} else if strings.Contains(fmt.Sprint(stack.Warnings), "x-skep") {
+			got = warning
+		}
+		if got != tt.want {
+			t.Errorf("%s: %v: got the faults %v and the warnings %v, want: %s", tt.key, tt.value, stack.Faults, stack.Warnings, tt.want)
+		}
+	}
+}
