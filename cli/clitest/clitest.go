@@ -66,6 +66,8 @@ type Swarm struct {
 	RotationFailure string
 	// VolumeWarnings are the warnings in a list of volumes.
 	VolumeWarnings []string
+	// UpdateWarnings are the warnings about each update of a service.
+	UpdateWarnings []string
 	Cluster        *controlv1.GetClusterResponse
 	Daemon         *localv1.InfoResponse
 	// Leftovers lists containers that another node left behind on this host.

@@ -191,7 +191,7 @@ func (s *Swarm) UpdateService(_ context.Context, q *controlv1.UpdateServiceReque
 	}
 	s.notifyWatches()
 	svc.Meta.Version = s.index
-	resp := &controlv1.UpdateServiceResponse{Id: svc.Id, Version: s.index}
+	resp := &controlv1.UpdateServiceResponse{Id: svc.Id, Version: s.index, Warnings: s.UpdateWarnings}
 	if q.GetLatestDefaults() {
 		resp.DefaultsChanged = s.DefaultsChanged
 	}

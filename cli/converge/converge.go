@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/phrase"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -45,13 +46,24 @@ func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, id, name string, 
 		w.Screen.Width, _ = s.Terminal()
 	}
 	err := w.Wait(ctx)
-	if err == nil || ctx.Err() != nil {
+	if err == nil {
+		return limitError(name, goal)
+	}
+	if ctx.Err() != nil {
 		return err
 	}
 	if errors.As(err, new(*progress.ImageError)) {
 		return iostreams.WithHint(err, "ctl service update --image IMAGE "+name)
 	}
 	return withHint(err, err, name)
+}
+
+// limitError returns an error if a service does not admit the clients that its update has asked for.
+func limitError(name string, goal progress.Goal) error {
+	if goal.LimitFaults == "" {
+		return nil
+	}
+	return iostreams.WithHint(fmt.Errorf("service %s is updated, but %s", name, phrase.LimitDoesNotWork.With(goal.LimitFaults)), "ctl explain "+name)
 }
 
 // withHint adds the next command to err, which says that the service name will not converge because of cause.
@@ -138,6 +150,11 @@ func (g *Group) Wait(ctx context.Context, show string) error {
 	var errs []error
 	for _, f := range failed {
 		errs = append(errs, withHint(fmt.Errorf("service %s: %w", f.Name, f.Err), f.Err, f.Name))
+	}
+	for _, m := range g.services {
+		if converged, _ := g.Result(m.Name); converged {
+			errs = append(errs, limitError(m.Name, m.Goal))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -80,12 +81,23 @@ func PortProtocol(p modelv1.PortProtocol) string {
 
 // Ports formats the published ports of a service as Docker does: "*:8000-8010->80-90/tcp, *:53->53/udp". The clients of a limited
 // port follow it: "*:5432->5432/tcp from 192.168.7.0/24".
-func Ports(ports []*modelv1.PublishedPort) string {
-	var out []string
+func Ports(ports []*modelv1.PublishedPort) string { return strings.Join(portTexts(ports), ", ") }
+
+func portTexts(ports []*modelv1.PublishedPort) (out []string) {
 	for _, r := range PortRanges(ports) {
 		out = append(out, fmt.Sprintf("*:%s->%s/%s", r.Published(), r.Target(), r.Protocol())+fromSuffix(r.From()))
 	}
-	return strings.Join(out, ", ")
+	return out
+}
+
+// servicePorts formats the ports of every node, and then the limited ports in mode host. As in Docker, it omits the other ports in that mode.
+func servicePorts(v *controlv1.ServiceView) string {
+	texts := portTexts(v.GetService().GetSpec().GetPorts())
+	_, limited := portspec.SplitLimited(v.GetTemplate().GetHostPorts())
+	for _, text := range portTexts(limited) {
+		texts = append(texts, text+" (mode=host)")
+	}
+	return strings.Join(texts, ", ")
 }
 
 // HostPorts contains the ports that tasks publish on their own nodes, by revision. The zero value

@@ -30,7 +30,7 @@ func ServiceRow(v *controlv1.ServiceView) Row {
 		"Mode":     ServiceMode(v),
 		"Replicas": replicas(v),
 		"Image":    Image(v.GetTemplate().GetContainer().GetImage(), false),
-		"Ports":    Ports(v.GetService().GetSpec().GetPorts()),
+		"Ports":    servicePorts(v),
 	}
 }
 

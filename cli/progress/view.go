@@ -40,6 +40,8 @@ type Goal struct {
 	Version uint64
 	// Revision is the only target that counts as a success, or 0 for any.
 	Revision uint64
+	// LimitFaults says why the new clients of a port are not in effect, whatever the tasks do. Empty: there is no such reason.
+	LimitFaults string
 }
 
 // A View collects the state of a service from the messages of a watch.

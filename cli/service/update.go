@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -147,7 +148,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 			}
 			goal := goalOf(v, req)
 			goal.Update = goal.Update || len(resp.GetDefaultsChanged()) > 0
-			goal.Version = resp.GetVersion()
+			goal.Version, goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
 			return v, goal, nil
 		}
 		if !conn.RetriesConflict(err, try) {

@@ -77,7 +77,7 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 		replaced[one.port] = true
 	}
 	p.setPorts(add, svc, tpl, append(slices.DeleteFunc(ports, func(one limitedPort) bool { return replaced[one.port] }), added...))
-	if kept := portspec.KeepLimits(old, portspec.All(svc, tpl)); len(kept) > 0 && p.host.Warn != nil {
+	if kept := portspec.LimitsOf(old).Keep(portspec.All(svc, tpl)); len(kept) > 0 && p.host.Warn != nil {
 		p.host.Warn("--" + add + ": " + portspec.KeptWarning(kept, "from=all"))
 	}
 }

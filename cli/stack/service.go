@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -125,7 +126,7 @@ func (d *deployment) updateService(ctx context.Context, s stackspec.Service, u u
 		resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
-			u.goal.Version = resp.GetVersion()
+			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
 			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
@@ -171,7 +172,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		return u, err
 	}
 	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
-	keptLimits := portspec.KeepLimits(portspec.All(was, wasTemplate), portspec.All(spec, template))
+	keptLimits := portspec.LimitsOf(portspec.All(was, wasTemplate), old.GetPreviousTemplate()).Keep(portspec.All(spec, template))
 	template.Container.Userns = containerspec.RequestedUserns(template.GetContainer().GetUserns(), wasTemplate.GetContainer().GetUserns())
 	request := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(old.GetService().GetId()),
 		Version: old.GetService().GetMeta().GetVersion(), Spec: spec, Template: template}

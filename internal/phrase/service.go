@@ -12,6 +12,21 @@ const (
 	RollbackPaused   Label = "rollback paused"
 )
 
+// LimitDoesNotWork is part of a warning about an update whose new clients of a port are not in effect. A command that waits for the
+// update then fails.
+const LimitDoesNotWork Label = "the new limit does not work yet"
+
+// LimitFaults returns the details of the warnings with [LimitDoesNotWork] as one text, or "".
+func LimitFaults(warnings []string) string {
+	var details []string
+	for _, warning := range warnings {
+		if _, detail, found := strings.Cut(warning, LimitDoesNotWork.With("")); found {
+			details = append(details, detail)
+		}
+	}
+	return strings.Join(details, "; ")
+}
+
 const tasksMoved = " tasks moved"
 
 // TasksMoved returns the status message after moves of which none has failed.

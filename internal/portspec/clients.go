@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/big"
 	"net/netip"
 	"slices"
 	"strings"
@@ -111,6 +112,25 @@ func IsLoopbackOnly(p *modelv1.PublishedPort) bool {
 		clients, err := ParseClients(text)
 		return err != nil || !clients.Addr().IsLoopback()
 	})
+}
+
+// AdmitsEveryone reports whether each machine can connect to a port: the port has no limit, or its ranges cover IPv4 or IPv6 completely.
+func AdmitsEveryone(p *modelv1.PublishedPort) bool {
+	var last netip.Prefix
+	counts := map[int]*big.Int{32: new(big.Int), 128: new(big.Int)} // of the admitted addresses, by their length
+	size := func(bits int) *big.Int { return new(big.Int).SetBit(new(big.Int), bits, 1) }
+	for _, text := range p.GetFrom() { // in the stored order, a range comes before those that it contains
+		clients, err := ParseClients(text)
+		if err != nil || last.Overlaps(clients) {
+			continue
+		}
+		last = clients
+		length := clients.Addr().BitLen()
+		if count := counts[length]; count.Add(count, size(length-clients.Bits())).Cmp(size(length)) == 0 {
+			return true
+		}
+	}
+	return !IsLimited(p)
 }
 
 // maxListed limits the ports and the ranges that a message names. It counts the others.

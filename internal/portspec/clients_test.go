@@ -81,21 +81,26 @@ func TestOnlyAnExplicitFromChangesTheClientsOfAPort(t *testing.T) {
 		{"another target", "1:80@a", "1:81", "1:81@a"},
 		{"another published number", "1:80@a", "2:80", "2:80@a"},
 		{"a number that the managers choose", "1:80@a", "0:80", "0:80@a"},
-		{"a second port to the target", "1:80@a", "1:80 2:80", "1:80@a 2:80"},
-		{"a second port beside the moved one", "1:80@a", "2:80@a 3:80", "2:80@a 3:80"},
-		{"an open port that stays", "1:80@a 2:80", "2:80", "2:80"},
+		{"a second port to the target", "1:80@a", "1:80 2:80", "1:80@a 2:80@a"},
+		{"a second port with other clients", "1:80@a", "2:80 3:80@b", "2:80@a 3:80@b, refused"},
+		{"a limited port beside an open one", "1:80", "1:80 2:80@a", "1:80 2:80@a, refused"},
+		{"only one of two ports is opened", "1:80@a 2:80@a", "1:80@all 2:80", "1:80 2:80@a, refused"},
 		{"the number goes to another target", "1:80@a", "1:81 2:80", "1:81@a 2:80@a"},
+		{"the number goes to an open target", "1:80@a 2:81", "1:81 2:81", "1:81 2:81"},
 		{"the target takes the number of an open port", "1:81 2:80@a", "1:80", "1:80@a"},
 		{"the same, and the request opens it", "1:81 2:80@a", "1:80@all", "1:80"},
 		{"another protocol", "1:80@a", "1:80/udp", "1:80/udp"},
-		{"chosen numbers", "30000:80 30001:80@a", "0:80@a 0:80", "30001:80@a 30000:80"},
 		{"a chosen number with new clients", "30000:80@a", "0:80@b", "30000:80@b"},
 	} {
 		old, ports := parse(tt.old), parse(tt.request)
 		KeepChosen(old, ports)
-		KeepLimits(old, ports)
-		RemoveLimits(old, ports)
-		if got := format(ports); got != tt.want {
+		LimitsOf(old).Keep(ports)
+		LimitsOf(old).Remove(ports)
+		got := format(ports)
+		if mixedClientsFault(ports) != "" {
+			got += ", refused"
+		}
+		if got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}
 	}
@@ -109,12 +114,27 @@ func TestAnEarlierRevisionGetsTheClientsOfNow(t *testing.T) {
 		{"1:80@a", "1:80", "1:80"},
 		{"1:80@a", "", "1:80@a"},
 		{"1:80", "2:80@a", "1:80@a"},
-		{"1:80@a", "2:80", "1:80@a"},
+		{"1:80@a", "2:80", "1:80"},
+		{"1:80@a", "1:443", "1:80@a"},
+		{"1:80@a", "1:443@b", "1:80@a"},
+		{"1:80 2:80", "1:443@b", "1:80@b 2:80@b"},
 	} {
 		earlier := parse(tt.earlier)
-		ports, differs := WithLimitsOf(parse(tt.now), earlier)
+		ports, differs := LimitsOf(parse(tt.now)).Apply(earlier)
 		if got := format(ports); got != tt.want || differs != (got != tt.earlier) || format(earlier) != tt.earlier {
 			t.Errorf("%s with %s: got %s, %t, and the argument is %s; want %s", tt.earlier, tt.now, got, differs, format(earlier), tt.want)
+		}
+	}
+}
+
+func TestRangesThatCoverAFamilyAdmitEveryone(t *testing.T) {
+	t.Parallel()
+	for from, want := range map[string]bool{
+		"": true, "0.0.0.0/0": true, "10.0.0.1 ::/0": true, "0.0.0.0/1 10.0.0.0/8 128.0.0.0/1": true,
+		"0.0.0.0/1 0.0.0.0/2 64.0.0.0/2": false, "0.0.0.0/1 8000::/1": false, "127.0.0.1": false,
+	} {
+		if got := AdmitsEveryone(&modelv1.PublishedPort{From: strings.Fields(from)}); got != want {
+			t.Errorf("from %q: got %t, want %t", from, got, want)
 		}
 	}
 }

@@ -67,20 +67,14 @@ func KeepChosen(old, ports []*modelv1.PublishedPort) {
 			chosen[o.GetTarget()] = append(chosen[o.GetTarget()], o)
 		}
 	}
-	// Ports with the same clients come first, so that a limited port and an open one do not exchange their numbers.
-	for _, needsSameClients := range []bool{true, false} {
-		for _, p := range ports {
-			fits := func(o *modelv1.PublishedPort) bool {
-				sameClients := slices.Equal(o.GetFrom(), p.GetFrom())
-				return !taken[Of(o)] && o.GetProtocol() == p.GetProtocol() && (sameClients || !needsSameClients)
-			}
-			if p.GetPublished() != 0 {
-				continue
-			}
-			if i := slices.IndexFunc(chosen[p.GetTarget()], fits); i >= 0 {
-				p.Published = chosen[p.GetTarget()][i].GetPublished()
-				taken[Of(p)] = true
-			}
+	for _, p := range ports {
+		if p.GetPublished() != 0 {
+			continue
+		}
+		fits := func(o *modelv1.PublishedPort) bool { return !taken[Of(o)] && o.GetProtocol() == p.GetProtocol() }
+		if i := slices.IndexFunc(chosen[p.GetTarget()], fits); i >= 0 {
+			p.Published = chosen[p.GetTarget()][i].GetPublished()
+			taken[Of(p)] = true
 		}
 	}
 }
@@ -100,7 +94,7 @@ func Validate(f *faults.List, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTempla
 		}
 		where := ""
 		if i >= len(spec.GetPorts()) && slices.ContainsFunc(spec.GetPorts(), func(o *modelv1.PublishedPort) bool { return Of(o) == port }) {
-			// The rollback of a failed update restores only the ports in mode host.
+			// Under version 0.3, the rollback of a failed update could store both.
 			where = fmt.Sprintf(", on every node and in mode host; --publish-rm target=%d,mode=host removes the second one", p.GetTarget())
 		}
 		f.Check(!seen[port], "port %s: it is published twice%s", port, where)
@@ -108,6 +102,8 @@ func Validate(f *faults.List, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTempla
 		used := use(p)
 		f.Check(used == "", "port %s: %s", port, used)
 	}
+	mixed := mixedClientsFault(all)
+	f.Check(mixed == "", "%s", mixed)
 	startFirst := modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 	f.Check(spec.GetGlobal() == nil || len(tpl.GetHostPorts()) == 0 || spec.GetUpdate().GetOrder() != startFirst && spec.GetRollback().GetOrder() != startFirst,
 		"order start-first: the old task of a global service with ports in mode host must stop first, because the new one needs the same ports")

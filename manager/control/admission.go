@@ -95,8 +95,10 @@ var admissionSteps = []struct {
 	{(*admission).keepPortLimits, newSettings},
 	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
+	{(*admission).adaptEarlierRevisions, rollback}, // those that version 0.3 has stored
 	{(*admission).revise, anyRevision | promotion},
 	{(*admission).keepPreviousRelease, anyRequest | fileRotation},
+	{(*admission).adaptEarlierRevisions, anyRevision},
 	{(*admission).setCanaries, anyRequest},
 	{(*admission).checkCanaryTarget, anyRequest},
 	{(*admission).checkTeamRules, anyRequest},

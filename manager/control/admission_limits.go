@@ -1,87 +1,122 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
-	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/orchestrate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// Only an explicit "from" changes which clients may connect to a port. A request without it keeps the limit, and so does every
-// rollback, because the current, the previous and the target revision of a service have the same clients for a port.
+// Only an explicit "from" changes which clients may connect to a port of the containers. A request without it keeps the limit. So
+// does every rollback, because each revision that can become the target already has the clients of the present one.
 
 // keepPortLimits keeps the limits that the request omits, and removes those for which it has from=all.
 func (a *admission) keepPortLimits() error {
-	old := a.old.GetSpec().GetPorts()
-	if a.template != nil { // the current revision can have a port that an unfinished update removes
-		old = slices.Concat(old, a.running.GetHostPorts(), a.templateOf(a.old.GetCurrent()).GetHostPorts())
-	}
+	limits := portspec.LimitsOf(portspec.All(a.old.GetSpec(), a.running),
+		a.templateOf(a.old.GetCurrent()), a.templateOf(a.old.GetPrevious()), a.templateOf(a.old.GetPreviousRelease()))
 	ports := portspec.All(a.spec, a.template)
-	if kept := portspec.KeepLimits(old, ports); len(kept) > 0 {
+	if kept := limits.Keep(ports); len(kept) > 0 {
 		a.warnOfService(portspec.KeptWarning(kept, "from=all in ctl service update --publish-add"))
 	}
-	if opened := portspec.RemoveLimits(old, ports); len(opened) > 0 {
+	if opened := limits.Remove(ports); len(opened) > 0 {
 		a.warnOfService("all clients can now connect to " + portspec.List(opened) + ", also after a rollback")
 	}
 	return nil
 }
 
-// limitFallback returns the revision to which a failed update to template returns, if that must differ from the usual one.
-// It stores a copy of the usual one with the clients of template. The number is 0 if no revision can enforce the limits.
-func (a *admission) limitFallback(template *modelv1.TaskTemplate) (number uint64, differs bool, err error) {
-	if servicemode.IsJob(a.svc.GetSpec()) {
-		return 0, false, nil
+// adaptEarlierRevisions replaces each revision to which the service can return by one that fits its present ports.
+func (a *admission) adaptEarlierRevisions() (err error) {
+	target := a.svc.GetTarget()
+	adapted := map[uint64]uint64{0: 0, target: target}
+	for _, number := range []uint64{a.svc.GetPreviousRelease(), a.svc.GetPrevious(), a.svc.GetCurrent()} {
+		if _, done := adapted[number]; !done {
+			if adapted[number], err = a.adaptRevision(number, a.templateOf(target)); err != nil {
+				return err
+			}
+		}
 	}
-	usual := a.templateOf(orchestrate.Baseline(a.svc))
-	ports, differs := portspec.WithLimitsOf(portspec.All(a.svc.GetSpec(), template), usual.GetHostPorts())
-	if !differs {
-		return 0, false, nil
+	if a.svc.GetPrevious() != 0 && adapted[a.svc.GetPrevious()] == 0 {
+		a.warnOfService("its previous revision uses the network of the hosts, where from cannot work, so you cannot roll back to it; its tasks stay open to all clients until they end")
 	}
-	if len(usual.GetNetworks()) == 0 {
-		a.warnOfService("its present tasks use the network of their hosts, so they stay open to all clients until they end, and you cannot roll this update back")
-		return 0, true, nil
-	}
-	limited := proto.CloneOf(usual)
-	limited.HostPorts = ports
-	number, err = a.putRevision(&modelv1.Revision{Template: limited})
-	return number, true, err
+	a.svc.Current = cmp.Or(adapted[a.svc.GetCurrent()], a.svc.GetCurrent()) // a service always has one
+	a.svc.Previous, a.svc.PreviousRelease = adapted[a.svc.GetPrevious()], adapted[a.svc.GetPreviousRelease()]
+	return nil
 }
 
-// warnOfLimits says that a rollback keeps the limits, and names the ports that bypass a limit and the nodes on which a changed limit does not work as it should.
+// adaptRevision returns the revision that takes the place of an earlier one while the service has the template target: the same
+// one, a copy with other host ports that it stores, or 0 if the service must not return to it.
+func (a *admission) adaptRevision(number uint64, target *modelv1.TaskTemplate) (uint64, error) {
+	earlier := a.templateOf(number)
+	switch adapted := portspec.ForRollback(earlier, a.svc.GetSpec(), target); adapted {
+	case nil:
+		return 0, nil
+	case earlier:
+		return number, nil
+	default:
+		return a.putRevision(&modelv1.Revision{Template: adapted})
+	}
+}
+
+// warnOfLimits says that a rollback keeps the limits, and names the nodes on which a changed limit does not work.
 func (a *admission) warnOfLimits() error {
-	ports := portspec.All(a.svc.GetSpec(), a.templateOf(a.svc.GetTarget()))
-	_, limited := portspec.SplitLimited(ports)
+	_, limited := portspec.SplitLimited(portspec.All(a.svc.GetSpec(), a.templateOf(a.svc.GetTarget())))
 	if len(limited) == 0 {
 		return nil
-	}
-	if open := portspec.Bypasses(ports); len(open) > 0 {
-		a.warnOfService("all clients still reach the target of a limited port through " + portspec.List(open) + "; limit or remove each such port")
 	}
 	if a.origin == rollback {
 		a.warnOfService(portspec.DescribeLimits(limited) + ", because a rollback does not change the clients of a port")
 		return nil
 	}
 	old := portspec.All(a.old.GetSpec(), a.running)
-	_, hadLimits := portspec.SplitLimited(old)
-	if slices.EqualFunc(hadLimits, limited, func(x, y *modelv1.PublishedPort) bool { return proto.Equal(x, y) }) {
+	_, changesClients := portspec.LimitsOf(limited).Apply(old)
+	if !changesClients && !hasNewPort(limited, old) {
 		return nil
 	}
 	older, absent := lookup.NodesWithoutLimits(a.tx.Snapshot)
-	if len(older) > 0 {
+	if a.keepsAllTasksOn(older) {
+		a.warnOfService(phrase.LimitDoesNotWork.With(fmt.Sprintf("no client can connect to %s, because all tasks run on nodes with an older version; upgrade %s, or move the tasks with --force",
+			portspec.List(limited), display.SomeNodeNames(older))))
+	} else if len(older) > 0 {
 		a.warnOfService(fmt.Sprintf("nodes with an older version do not serve %s, and their tasks do not get its connections; upgrade %s",
 			portspec.List(limited), display.SomeNodeNames(older)))
 	}
-	if _, changes := portspec.WithLimitsOf(limited, old); changes && len(absent) > 0 {
-		a.warnOfService("nodes that are not ready can serve the previous clients until they reach a manager: " + display.SomeNodeNames(absent))
+	if changesClients && len(absent) > 0 {
+		a.warnOfService(phrase.LimitDoesNotWork.With("nodes that are not ready can serve the previous clients until they reach a manager: " + display.SomeNodeNames(absent)))
 	}
 	return nil
+}
+
+// hasNewPort reports whether ports has a published port that old lacks.
+func hasNewPort(ports, old []*modelv1.PublishedPort) bool {
+	had := make(map[portspec.Port]bool, len(old))
+	for _, p := range old {
+		had[portspec.Of(p)] = true
+	}
+	return slices.ContainsFunc(ports, func(p *modelv1.PublishedPort) bool { return !had[portspec.Of(p)] })
+}
+
+// keepsAllTasksOn reports whether the service has tasks, and all of them stay on the given nodes. The tasks of a new revision
+// with a limit do not run on older nodes.
+func (a *admission) keepsAllTasksOn(nodes []*modelv1.Node) (hasTasks bool) {
+	if a.svc.GetTarget() != a.old.GetTarget() {
+		return false
+	}
+	for t := range a.tx.TasksByService(idOf(a.svc.GetId())) {
+		if t.Terminal() || t.Desired > taskstate.Running || t.Node.IsZero() {
+			continue
+		}
+		if !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return idOf(n.GetId()) == t.Node }) {
+			return false
+		}
+		hasTasks = true
+	}
+	return hasTasks
 }
 
 func (a *admission) warnOfService(text string) {

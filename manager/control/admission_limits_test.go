@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmcheck"
@@ -111,14 +112,87 @@ func TestARequestWithoutFromKeepsTheLimitAndWarns(t *testing.T) {
 	})
 }
 
-func TestAnOpenPortToTheTargetOfALimitedOneIsNamed(t *testing.T) {
+func TestAnOpenPortToTheTargetOfALimitedOneIsRefused(t *testing.T) {
 	inLimitWorld(t, func(w *world) {
 		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = ports("5432:5432", "80:80") })
-		got := w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) {
-			r.Spec.Ports = append(r.Spec.Ports, portFrom("5432", office)...)
+		err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = portFrom("5433:5432", office) })
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "ports 5432, 5433 lead to port 5432 of the containers, so they need the same clients", "")
+	})
+}
+
+func TestARollbackRestoresHostPortsThatFitThePresentPorts(t *testing.T) {
+	type change = func(*controlv1.UpdateServiceRequest)
+	publish := func(everyNode, host []*modelv1.PublishedPort) change {
+		return func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.HostPorts = everyNode, host }
+	}
+	fails := func(r *controlv1.UpdateServiceRequest) {
+		publish(ports("7001:80"), nil)(r)
+		r.Template.Container.Image, r.Spec.Update.FailureAction = "broken", modelv1.FailureAction_FAILURE_ACTION_ROLLBACK
+	}
+	for name, tt := range map[string]struct {
+		from    []string
+		changes []change
+		want    string
+	}{
+		"another target was opened": {[]string{office}, []change{publish(nil, portFrom("7001:443", "all")), asRollback}, "[7001:80@" + office + "]"},
+		"the target was limited later": {
+			nil, []change{publish(nil, nil), publish(portFrom("7002:80", office), nil), asRollback}, "[7002:80@" + office + " 7001:80@" + office + "]",
+		},
+		"every node has the port":             {nil, []change{publish(ports("7001:80"), nil), asRollback}, "[7001:80]"},
+		"every node got the port later":       {nil, []change{publish(nil, nil), publish(ports("7001:80"), nil), asRollback}, "[7001:80]"},
+		"the update to every node has failed": {nil, []change{fails}, "[7001:80]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inLimitWorld(t, func(w *world) {
+				w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Template.HostPorts = portFrom("7001:80", tt.from...) })
+				w.finishUpdates()
+				for _, change := range tt.changes {
+					w.warningsOfUpdate(change)
+					w.finishUpdates()
+				}
+				v := w.View("web")
+				got, state := describeClients(portspec.All(v.GetService().GetSpec(), v.GetTemplate())), v.GetService().GetUpdate().GetState()
+				if got != tt.want || state != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED {
+					w.Errorf("got %s in the state %s, want %s after a completed rollback", got, state, tt.want)
+				}
+				w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }) // must be accepted
+			})
 		})
-		if !strings.Contains(got, "all clients still reach the target of a limited port through port 5432;") {
-			w.Errorf("got the warnings %q, want one that names only port 5432", got)
+	}
+}
+
+func TestAnUpdateSaysWhenItsLimitDoesNotWork(t *testing.T) {
+	inLimitWorld(t, func(w *world) {
+		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = ports("80:80") })
+		w.finishUpdates()
+		var home byte
+		for t := range w.Snapshot().Tasks() {
+			home = t.Node[15]
+		}
+		other := home%3 + 1
+		want := func(when, want string, ports []*modelv1.PublishedPort) {
+			w.Helper()
+			got := phrase.LimitFaults(strings.Split(w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports }), "\n"))
+			if (got == "") != (want == "") || !strings.Contains(got, want) {
+				w.Errorf("%s: got the faults %q, want %q", when, got, want)
+			}
+		}
+		w.redescribe(other, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fifth })
+		want("an older node without the task", "", portFrom("80:80", "10.0.0.1"))
+		w.MarkDown(other, now(w.Snapshot()))
+		want("a node is down", "can serve the previous clients", portFrom("80:80", office))
+		want("the same clients", "", portFrom("80:80", office))
+		want("a port that the node never had", "", portFrom("81:81", office))
+		w.redescribe(home, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fifth })
+		want("the task is on an older node", "no client can connect to port 82", portFrom("82:82", office))
+	})
+}
+
+func TestALimitWithAllAddressesIsExplainedAsOpen(t *testing.T) {
+	inLimitWorld(t, func(w *world) {
+		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = portFrom("80:80", "0.0.0.0/0", "::/0") })
+		if got := w.FormatAnswer("web"); !strings.Contains(got, "all machines can connect to port 80") || strings.Contains(got, "refuse all other clients") {
+			w.Errorf("got:\n%s\nwant an open port", got)
 		}
 	})
 }
@@ -179,7 +253,7 @@ func TestTheNetworkOfTheHostCannotHaveALimitedPort(t *testing.T) {
 			limit(r)
 			r.NetworksAdd = []*controlv1.NetworkRef{{Ref: "isolated"}}
 		})
-		if previous := w.View("web").GetService().GetPrevious(); previous != 0 || !strings.Contains(got, "cannot roll this update back") {
+		if previous := w.View("web").GetService().GetPrevious(); previous != 0 || !strings.Contains(got, "cannot roll back to it") {
 			w.Errorf("got the previous revision %d and the warnings %q, want no way back to the open port", previous, got)
 		}
 	})
@@ -214,7 +288,7 @@ func TestTheSwarmCheckFindsOpenPortsBehindAFirewall(t *testing.T) {
 		for _, req := range []*controlv1.CreateServiceRequest{publishing("mesh", "80:80"), limited, idle} {
 			w.Create(req)
 		}
-		w.ThreeWebs(func(r *controlv1.CreateServiceRequest) { r.Template.HostPorts = ports("81:80") })
+		w.ThreeWebs(func(r *controlv1.CreateServiceRequest) { r.Template.HostPorts = portFrom("81:80", "0.0.0.0/0", "::/0") })
 		w.finishUpdates()
 		findings := func() (found []string) {
 			for _, c := range swarmcheck.Run(w.Snapshot(), nil, nil) {

@@ -1,13 +1,13 @@
 package control
 
 import (
-	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/portspec"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -38,15 +38,18 @@ func (a *admission) applySettings() error {
 }
 
 // addRevision stores the next revision, and makes it the target.
-func (a *admission) addRevision(template *modelv1.TaskTemplate) error {
-	fallback, hasOwnFallback, err := a.limitFallback(template) // first, because a rollback leads to a lower number
-	if err != nil {
-		return err
+func (a *admission) addRevision(template *modelv1.TaskTemplate) (err error) {
+	var fallback uint64
+	if a.old != nil && !servicemode.IsJob(a.svc.GetSpec()) {
+		// A copy comes first, because a higher number than that of the target marks a revision that a rollback has left.
+		if fallback, err = a.adaptRevision(orchestrate.Baseline(a.svc), template); err != nil {
+			return err
+		}
 	}
 	number, err := a.putRevision(&modelv1.Revision{Template: template, PortWasReachable: a.tx.PortIsReachable(a.svc, template)})
 	orchestrate.Revise(a.svc, number, now(a.tx.Snapshot))
-	if hasOwnFallback {
-		a.svc.Current, a.svc.Previous = cmp.Or(fallback, a.svc.GetCurrent()), fallback
+	if fallback != 0 {
+		a.svc.Current, a.svc.Previous = fallback, fallback
 	}
 	return err
 }

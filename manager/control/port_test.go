@@ -256,7 +256,7 @@ func TestPortClaimsFollowTheService(t *testing.T) {
 		{"created", func() error { return nil }, "tcp/80 tcp/9000/host"},
 		{"other ports", publish([]string{"81:80", "53:53/udp"}, []string{"9001:9000"}), "tcp/81 tcp/9000/host tcp/9001/host udp/53"},
 		{"rolled back", func() error { return w.rollBack("web") }, "tcp/81 tcp/9000/host tcp/9001/host udp/53"},
-		{"a port of single nodes becomes one of every node", func() error { finish(); return publish([]string{"9000:80"}, nil)() }, "tcp/9000 tcp/9000/host"},
+		{"a port of single nodes becomes one of every node", func() error { finish(); return publish([]string{"9000:80"}, nil)() }, "tcp/9000"},
 		{"the next update", func() error {
 			finish()
 			return w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ })
@@ -292,8 +292,8 @@ func TestAPortOfAPreviousRevisionIsKeptForARollback(t *testing.T) {
 	}
 }
 
-// TestAnUpdateAfterARollbackNamesThePortInTheWay: a failed update has made a port of the tasks' nodes one of every node. Its
-// rollback restores the first, and keeps the second.
+// TestAnUpdateAfterARollbackNamesThePortInTheWay: a failed update has made a port of the tasks' nodes one of every node. Under
+// version 0.3, its rollback restored the first, and kept the second.
 func TestAnUpdateAfterARollbackNamesThePortInTheWay(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
@@ -302,12 +302,27 @@ func TestAnUpdateAfterARollbackNamesThePortInTheWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	svc := proto.CloneOf(w.snapshot().Service(x))
-	svc.Target, svc.Previous = svc.GetCurrent(), 0
+	svc.Current, svc.Target, svc.Previous = 1, 1, 0
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	again := func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }
 	w.WantRefusal(w.Update("web", again), errdefs.IsInvalidArgument, "port 9000: it is published twice, on every node and in mode host; --publish-rm target=80,mode=host removes", "")
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { again(r); r.Template.HostPorts = nil }); err != nil {
 		t.Errorf("an update without the port in mode host: %v", err)
+	}
+}
+
+func TestAPreviousRevisionThatVersion03StoredWithAPortInTheWayCanBeRestored(t *testing.T) {
+	t.Parallel()
+	w := newNetworkWorld(t)
+	x := w.Create(publishingOnHosts("web", "9000:80"))
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.HostPorts = ports("9000:80"), nil }); err != nil {
+		t.Fatal(err)
+	}
+	svc := proto.CloneOf(w.snapshot().Service(x))
+	svc.Current, svc.Previous = svc.GetTarget(), 1
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
+	if err := w.rollBack("web"); err != nil || len(w.View("web").GetTemplate().GetHostPorts()) > 0 {
+		t.Errorf("got %v and the host ports %v, want a rollback without any", err, w.View("web").GetTemplate().GetHostPorts())
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// FailingAddresses returns the addresses that lack a holder, or at which a holder refuses a host port of a service with running tasks.
+// FailingAddresses returns the addresses that lack a holder, or at which a holder refuses a limited port, or a host port of a service with running tasks.
 //
 // Ports count only from feature level 6. Below that level no node forwards them, and the state does not show whether a refused port
 // has ever been served.
@@ -43,6 +43,11 @@ func LacksHolder(snap *store.Snapshot, a *modelv1.FloatingAddress) bool {
 func refusesAnyPort(snap *store.Snapshot, a *modelv1.FloatingAddress, publishers []Publisher) bool {
 	decision := HostPortsOf(snap, a)
 	for _, holder := range floatingspec.Holders(snap.Nodes(), a.GetAddress()) {
+		for svc := range snap.Services() {
+			if floatingspec.IsAnnounced(a) && len(decision.RefusedAsLimited(holder, svc)) > 0 {
+				return true
+			}
+		}
 		for _, p := range publishers {
 			for _, r := range p.Revisions {
 				if decision.Reach(p.Service, r) == Forwarded && len(decision.Refused(holder, p, r.GetTemplate().GetHostPorts())) > 0 {
@@ -52,6 +57,16 @@ func refusesAnyPort(snap *store.Snapshot, a *modelv1.FloatingAddress, publishers
 		}
 	}
 	return false
+}
+
+// RefusedAsLimited returns the limited ports of a service that the address should serve, if its holder has an older version.
+func (h *HostPorts) RefusedAsLimited(holder *modelv1.Node, svc *modelv1.Service) []*modelv1.PublishedPort {
+	if svc.GetRemoving() || !featurelevel.HasOlderAgent(holder, featurelevel.Sixth) {
+		return nil
+	}
+	x := id.ID(svc.GetId())
+	_, limited := portspec.SplitLimited(slices.Concat(svc.GetSpec().GetPorts(), h.Forwarded(x, h.snap.Revision(x, svc.GetTarget()))))
+	return slices.DeleteFunc(limited, portspec.IsLoopbackOnly)
 }
 
 // A Publisher is a service with what can answer at its host ports.

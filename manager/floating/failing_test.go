@@ -1,13 +1,18 @@
 package floating_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/floating"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const publicLAN = "192.0.2.0/24"
@@ -76,4 +81,24 @@ func TestAPortThatIsClosedForLackOfTheSubnetNamesTheNodeAndDoesNotFail(t *testin
 	wantFailing(t, w, "without the subnet", "")
 	w.must(w.add(address + ",constraint=node.hostname==dev01"))
 	w.wantExplanation(address, "port 80 of service proxy is closed\n  the constraints of the service do not allow")
+}
+
+func TestAnAddressFailsWhileAnOlderHolderRefusesALimitedPort(t *testing.T) {
+	w := edgeWorld(t)
+	w.raiseToSixthLevel()
+	req := swarmtest.Web()
+	req.Spec.Ports = []*modelv1.PublishedPort{{Published: 5432, Target: 5432, From: []string{"10.0.0.1"}}}
+	req.Template.HostPorts = []*modelv1.PublishedPort{{Published: 9187, Target: 9187, From: []string{"10.0.0.1"}}}
+	w.Create(req)
+	const finding = "ports 5432, 9187 of service web are refused, because the holder dev03 has an older version"
+	for level, failing := range map[uint32]string{featurelevel.Fifth: address, featurelevel.Sixth: ""} {
+		w.report(3, address)
+		node := proto.CloneOf(w.Snapshot().Node(swarmtest.Num(3)))
+		node.Description.Version, node.Description.FeatureLevel = "v", level
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.GetId(), Description: node.GetDescription(), Status: node.GetStatus()}}})
+		wantFailing(t, w, fmt.Sprint("with a holder of level ", level), failing)
+		if got := w.FormatAnswer(address); strings.Contains(got, finding) != (failing != "") {
+			t.Errorf("with a holder of level %d, the explanation is:\n%s", level, got)
+		}
+	}
 }

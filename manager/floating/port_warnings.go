@@ -35,6 +35,16 @@ const (
 // exposures contains the host ports that are not closed at one address, by service.
 type exposures map[id.ID]map[portspec.Port]exposure
 
+// of returns the exposure of a port of a service, which may be nil. An address serves each port of every node, so a port that changes
+// its mode can stay open.
+func (e exposures) of(svc *modelv1.Service, port portspec.Port) exposure {
+	if slices.ContainsFunc(svc.GetSpec().GetPorts(), func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == port }) {
+		return open
+	}
+	x, _ := id.FromBytes(svc.GetId()) // a zero id has no ports
+	return e[x][port]
+}
+
 // A portChange lists the ports of one service that get the same new exposure at an address.
 type portChange struct {
 	address string
@@ -82,8 +92,8 @@ func portChangesAt(a *modelv1.FloatingAddress, before, after *store.Snapshot) (c
 		maps.Copy(all, is[x])
 		changed := map[exposure][]portspec.Port{}
 		for port := range all {
-			to := is[x][port]
-			if isExpected := to == open && before.Service(x) == nil; to != was[x][port] && !isExpected {
+			from, to := was.of(before.Service(x), port), is.of(after.Service(x), port)
+			if isExpected := to == open && before.Service(x) == nil; to != from && !isExpected {
 				changed[to] = append(changed[to], port)
 			}
 		}

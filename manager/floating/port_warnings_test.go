@@ -147,3 +147,19 @@ func TestPortWarningsHaveALimit(t *testing.T) {
 		t.Errorf("got %q, want 10 warnings and the number of the others", got)
 	}
 }
+
+func TestAPortThatChangesItsModeStaysOpenWithoutAWarning(t *testing.T) {
+	t.Parallel()
+	w := edgeWorld(t)
+	w.createWeb()
+	for range 2 {
+		req := w.Edit("web", func(r *controlv1.UpdateServiceRequest) {
+			r.Spec.Ports, r.Template.HostPorts = r.GetTemplate().GetHostPorts(), r.GetSpec().GetPorts()
+		}).GetUpdateService()
+		req.RequestId, req.Version = swarmtest.NewRequestID(), w.View("web").GetService().GetMeta().GetVersion()
+		resp, err := w.UpdateService(w.Ctx(), req)
+		w.must(err)
+		w.wantPortWarnings(resp.GetWarnings())
+		w.completeWebUpdate()
+	}
+}

@@ -19,7 +19,7 @@ import (
 // maxListedPorts limits the ports that a finding names. It counts the others.
 const maxListedPorts = 5
 
-// A hostPortReport explains the host ports of one service at one floating address.
+// A hostPortReport explains the host ports and the limited ports of one service at one floating address.
 type hostPortReport struct {
 	*explainer
 	address  *modelv1.FloatingAddress
@@ -56,13 +56,27 @@ func (r hostPortReport) addAll() {
 	if r.address.GetUnannounced() { // it is like any other address of a node
 		return
 	}
+	refused := r.addLimited()
 	publisher := floating.PublisherOf(r.snap, r.service)
 	for _, revision := range publisher.Revisions {
-		r.addRevision(revision, publisher)
+		r.addRevision(revision, publisher, refused)
 	}
 }
 
-func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floating.Publisher) {
+// addLimited adds the limited ports that a holder with an older version refuses, in both modes, and returns them.
+func (r hostPortReport) addLimited() (refused []*modelv1.PublishedPort) {
+	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
+		if ports := r.decision.RefusedAsLimited(holder, r.service); len(ports) > 0 {
+			refused = ports
+			r.report(rankFailing, ports, floatingport.RefusedByOlder(display.NodeName(holder)), "ctl machine upgrade "+r.nodeRef(idOf(holder.GetId())),
+				"the address does not move for this reason; a drain of the holder moves it to another candidate")
+		}
+	}
+	return refused
+}
+
+// addRevision explains the host ports of a revision. It does not say that one of the refused ports is served.
+func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floating.Publisher, refused []*modelv1.PublishedPort) {
 	x, ports := idOf(r.service.GetId()), revision.GetTemplate().GetHostPorts()
 	inspect := "ctl service inspect --pretty " + r.service.GetSpec().GetName()
 	switch r.decision.Reach(x, revision) {
@@ -75,6 +89,9 @@ func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floati
 		if rest := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return slices.Contains(forwarded, p) }); len(rest) > 0 {
 			r.addContested(rest, publisher, inspect)
 		}
+		forwarded = slices.DeleteFunc(forwarded, func(p *modelv1.PublishedPort) bool {
+			return slices.ContainsFunc(refused, func(o *modelv1.PublishedPort) bool { return portspec.Of(o) == portspec.Of(p) })
+		})
 		if len(forwarded) > 0 {
 			r.addForwarded(forwarded, publisher)
 		}

@@ -23,7 +23,14 @@ func (e *explainer) limitedPorts(svc *modelv1.Service, tasks []*store.Task) {
 	if len(absent) > 0 {
 		evidence = append(evidence, "nodes that are not ready can have an earlier limit, or none: "+display.SomeNodeNames(absent))
 	}
-	e.add(rankNoted, name+": "+portspec.DescribeLimits(limited), "ctl service inspect --pretty "+name, evidence...)
+	inspect := "ctl service inspect --pretty " + name
+	if guarded := slices.DeleteFunc(slices.Clone(limited), portspec.AdmitsEveryone); len(guarded) > 0 {
+		e.add(rankNoted, name+": "+portspec.DescribeLimits(guarded), inspect, evidence...)
+	}
+	if open := slices.DeleteFunc(slices.Clone(limited), func(p *modelv1.PublishedPort) bool { return !portspec.AdmitsEveryone(p) }); len(open) > 0 {
+		e.add(rankNoted, name+": all machines can connect to "+portspec.List(open), inspect,
+			"from includes every address of IPv4 or IPv6, so it keeps out only containers and a family that it omits")
+	}
 	if len(older) == 0 {
 		return
 	}

@@ -38,14 +38,14 @@ func openPorts(snap *store.Snapshot) (found weaknesses) {
 	return found
 }
 
-// openPortsOf returns the ports without a limit that some of the given nodes serve, and these nodes.
+// openPortsOf returns the ports for all clients that some of the given nodes serve, and these nodes.
 func openPortsOf(snap *store.Snapshot, svc *modelv1.Service, among []*modelv1.Node) (ports []*modelv1.PublishedPort, nodes []*modelv1.Node) {
 	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
-	if ports, _ = portspec.SplitLimited(svc.GetSpec().GetPorts()); len(ports) > 0 {
+	if ports = forEveryone(svc.GetSpec().GetPorts()); len(ports) > 0 {
 		nodes = among
 	}
 	target := snap.Revision(x, svc.GetTarget())
-	onHosts, _ := portspec.SplitLimited(target.GetTemplate().GetHostPorts())
+	onHosts := forEveryone(target.GetTemplate().GetHostPorts())
 	if len(onHosts) == 0 || len(target.GetTemplate().GetNetworks()) == 0 { // input rules apply to the network of the host
 		return ports, nodes
 	}
@@ -60,6 +60,10 @@ func openPortsOf(snap *store.Snapshot, svc *modelv1.Service, among []*modelv1.No
 		nodes = serving
 	}
 	return slices.Concat(ports, onHosts), nodes
+}
+
+func forEveryone(ports []*modelv1.PublishedPort) []*modelv1.PublishedPort {
+	return slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return !portspec.AdmitsEveryone(p) })
 }
 
 // nodesWithTasks returns those of the given nodes that have a task of a service.

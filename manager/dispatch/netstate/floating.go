@@ -41,7 +41,7 @@ func floatingPortsOf(snap *store.Snapshot) map[id.ID]floatingPorts {
 				continue
 			}
 			service, _ := id.FromBytes(r.GetService()) // the store has checked it
-			ports, _ := portspec.WithLimitsOf(hostPortsOf(snap, service, r.GetNumber()), decision.Forwarded(service, r))
+			ports, _ := portspec.LimitsOf(hostPortsOf(snap, service, r.GetNumber())).Apply(decision.Forwarded(service, r))
 			m := &dispatchv1.FloatingPorts{Address: a.GetAddress()}
 			m.Ports, m.LimitedPorts = portspec.SplitLimited(ports)
 			if all[service] == nil {

@@ -20,16 +20,18 @@ import (
 // also to the tasks that an update has not reached.
 func hostPortsOf(snap *store.Snapshot, service id.ID, revision uint64) []*modelv1.PublishedPort {
 	ports := snap.Revision(service, revision).GetTemplate().GetHostPorts()
-	if len(ports) == 0 {
-		return nil
+	if len(ports) == 0 || !hasLimits(snap, service) {
+		return ports
 	}
-	svc := snap.Service(service)
-	for _, number := range []uint64{svc.GetCurrent(), svc.GetTarget()} { // the target can lack the port
-		if now := snap.Revision(service, number).GetTemplate(); len(now.GetNetworks()) > 0 { // the network of the host has no limits
-			ports, _ = portspec.WithLimitsOf(portspec.All(svc.GetSpec(), now), ports)
-		}
-	}
+	ports, _ = limitsOf(snap, service).Apply(ports)
 	return ports
+}
+
+// limitsOf returns the limits of a service. Its current revision can have a port that an unfinished update removes.
+func limitsOf(snap *store.Snapshot, service id.ID) portspec.Limits {
+	svc := snap.Service(service)
+	return portspec.LimitsOf(portspec.All(svc.GetSpec(), snap.Revision(service, svc.GetTarget()).GetTemplate()),
+		snap.Revision(service, svc.GetCurrent()).GetTemplate())
 }
 
 // hasHostPorts reports whether a task, which may be nil, has ports of its node.
@@ -81,7 +83,8 @@ func (n *Networks) addLimitsOfHost(snap *store.Snapshot, k objectKey, content pr
 			continue
 		}
 		for _, p := range hostPortsOf(snap, t.Service, t.Revision) {
-			if portspec.IsLimited(p) && !slices.Contains(node.GetDescription().GetKeptPorts(), portspec.Of(p).String()) {
+			isAtNodeAddresses := portspec.IsLimited(p) && !portspec.IsLoopbackOnly(p)
+			if isAtNodeAddresses && !slices.Contains(node.GetDescription().GetKeptPorts(), portspec.Of(p).String()) {
 				m.LimitedPorts = append(m.LimitedPorts, &modelv1.PublishedPort{Published: p.GetPublished(), Target: p.GetTarget(), Protocol: p.GetProtocol()})
 			}
 		}

@@ -82,11 +82,13 @@ func TestALimitedPortIsOnlyInFieldsThatAnOlderAgentIgnores(t *testing.T) {
 	}
 	const open = "floating 81; service 80; task 81"
 	want("at first", open)
-	update(2, "::1")
-	want("before the update has replaced the task", "floating 81 from [::1]; host 81 from []; service 80 from [::1]; task 81 from [::1]")
+	update(2, "::2")
+	want("before the update has replaced the task", "floating 81 from [::2]; host 81 from []; service 80 from [::2]; task 81 from [::2]")
 	describe(2, featurelevel.Fifth)
-	want("after a downgrade", "host 81 from []; older host; service 80 from [::1]; task 81 from [::1]; task on an older node")
+	want("after a downgrade", "host 81 from []; older host; service 80 from [::2]; task 81 from [::2]; task on an older node")
 	describe(2, featurelevel.Sixth)
-	update(3)
+	update(3, "::1")
+	want("for loopback only", "floating 81 from [::1]; service 80 from [::1]; task 81 from [::1]")
+	update(4)
 	want("after from=all", open)
 }
