@@ -59,11 +59,11 @@ func Wait(ctx context.Context, c *cli.Context, api *conn.Conn, id, name string, 
 }
 
 // limitError returns an error if a service does not admit the clients that its update has asked for.
-func limitError(name string, goal progress.Goal) error {
+func limitError(service string, goal progress.Goal) error {
 	if goal.LimitFaults == "" {
 		return nil
 	}
-	return iostreams.WithHint(fmt.Errorf("service %s is updated, but %s", name, phrase.LimitDoesNotWork.With(goal.LimitFaults)), "ctl explain "+name)
+	return iostreams.WithHint(fmt.Errorf("service %s is updated, but %s", service, phrase.LimitDoesNotWork.With(goal.LimitFaults)), "ctl explain "+service)
 }
 
 // withHint adds the next command to err, which says that the service name will not converge because of cause.
