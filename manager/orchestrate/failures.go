@@ -81,7 +81,7 @@ func (p *planner) startingTasks(revision uint64) map[id.ID]int {
 func (p *planner) tallyFailures(s *plannedSlot, tallies map[uint64]*failureTally) {
 	var counted []uint64
 	for _, t := range [...]*Task{s.Successor, s.Attempt, s.Incumbent} {
-		if t == nil || t.Memory == nil && !t.EndedByItself() || slices.Contains(counted, t.Revision) {
+		if t == nil || !knowsEarlierEnds(t) && !t.EndedByItself() || slices.Contains(counted, t.Revision) {
 			continue
 		}
 		counted = append(counted, t.Revision)
@@ -103,6 +103,11 @@ func (p *planner) tallyFailures(s *plannedSlot, tallies map[uint64]*failureTally
 			tally.overflow = t.Node
 		}
 	}
+}
+
+// knowsEarlierEnds reports whether the memory of t has more than the copies of volumes, which must not affect the last choices.
+func knowsEarlierEnds(t *Task) bool {
+	return t.Memory.GetEnds() > 0 || len(t.Memory.GetFailures()) > 0 || t.Memory.GetFallbackRevision() != 0
 }
 
 // goRound makes all nodes last choices in the order of their ids, beginning at the given one, so that a slot reaches each. Their

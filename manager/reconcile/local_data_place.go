@@ -42,7 +42,7 @@ func (sp *servicePlanner) placeWithData(number uint64, r placementRequest, o *ou
 		return placement{}, false
 	}
 	g, tasks := new(*sp.group(revision{sp.id, number})), slotTasks(sp.snap, sp.id, slotKey{slot: r.slot})
-	data := lastData(sp.snap, number, tasks)
+	data, _ := copiesOf(sp.snap, tasks...).localTo(sp.snap, sp.id, number, r.slot).Locate()
 	f := sp.nodes[data.Node]
 	if f == nil || sp.keepsRejecting(data.Node, number, tasks) && sp.hasUntriedNode(g) {
 		return placement{}, false
@@ -132,7 +132,11 @@ func (sp *servicePlanner) heldRoom(tasks []*store.Task) *schedule.Predecessor {
 // crowdsData returns the result for orchestrate.Situation.CrowdsData.
 func (sp *servicePlanner) crowdsData(task id.ID) bool {
 	t := sp.snap.Task(task)
-	if len(LocalVolumes(sp.snap, t)) == 0 || lastData(sp.snap, sp.service.GetTarget(), []*store.Task{t}).Node.IsZero() || sp.mustLeave(t) {
+	if len(LocalVolumes(sp.snap, t)) == 0 || sp.mustLeave(t) {
+		return false
+	}
+	needed := copiesOf(sp.snap, t).localTo(sp.snap, sp.id, sp.service.GetTarget(), t.Slot)
+	if !slices.ContainsFunc(needed, func(c Copy) bool { return c.used == t.CreatedIndex }) {
 		return false
 	}
 	g := *sp.group(revision{sp.id, sp.service.GetTarget()})

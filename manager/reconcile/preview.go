@@ -92,9 +92,8 @@ func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, 
 	g := *sp.groupInSlot(number, slot)
 	g.AllowsUnreachable = g.AllowsUnreachable || sp.allowsUnreachable(slot)
 	if sp.hasPinnedVolumes(number, slot) {
-		sp.readTasks()
 		if volumes, err := sp.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
-			sp.locateData(volumes)
+			sp.locateNewPins(volumes) // the reason of the task also says if an operator must choose a copy
 			g.Volumes = volumes
 		}
 	}

@@ -39,8 +39,8 @@ type servicePlanner struct {
 	// running contains the tasks of a global service that should run, by slot. inSlot creates it on first
 	// use.
 	running map[slotKey][]*store.Task
-	// lastUsers is the result of unpinnedUsers, which creates it on first use.
-	lastUsers map[string]*store.Task
+	// unpinned has the results of unpinnedCopies, which creates it on first use.
+	unpinned map[string]Copies
 	// follower decides for followed, which creates it on first use.
 	follower *Follower
 	// givenUp is the stuck task of a job that this plan replaces, or nil.
@@ -409,7 +409,7 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
 			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, ClusterVolumes: p.clusterVolumes, Reason: p.reason,
-			Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted}
+			Role: plan.Role, Memory: sp.memoryWithCopies(plan), Interrupted: plan.Interrupted}
 		if sp.snap.FeatureLevel() >= featurelevel.Second {
 			out.Create.MayRunWith = sp.overlappingTasks(plan)
 		}
@@ -435,12 +435,9 @@ func (sp *servicePlanner) updateService(svc *modelv1.Service) {
 // needed are the tasks that the plan needs.
 func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 	plan := reap.Plan(sp.reapInput(o.global, needed))
-	var located map[id.ID]bool
-	if len(plan.Delete) > 0 && !o.global {
-		located = sp.dataLocators()
-	}
+	witnesses := sp.dataWitnesses(plan.Delete)
 	for _, x := range plan.Delete {
-		if !sp.changed[x] && !located[x] {
+		if !sp.changed[x] && !witnesses[x] {
 			sp.pages.add(&logv1.SlotPlan{Updates: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: sp.snap.Task(x).DecidedIndex, Delete: true}}})
 		}
 	}
@@ -472,7 +469,7 @@ func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 	in := reap.Input{
 		Nodes: sp.reapNodes, Global: global, Removing: sp.service.GetRemoving(),
-		Kept:    []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget(), sp.service.GetPreviousRelease()},
+		Kept:    sp.reachableRevisions(),
 		History: sp.snap.Cluster().GetSpec().GetTaskHistory(),
 		Now:     sp.now,
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -33,12 +34,15 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 			places[i].reason = err.Error()
 			continue
 		}
-		if reason := cmp.Or(sp.awaitedPin(number, r.slot), sp.moving(volumes, o), sp.renaming(volumes), sp.unknownLocation(volumes, o)); reason != "" {
+		reason := cmp.Or(sp.awaitedPin(number, r.slot), sp.moving(volumes, o), sp.renaming(volumes), sp.unknownLocation(volumes, o))
+		if reason == "" {
+			reason = sp.locateNewPins(volumes)
+		}
+		if reason != "" {
 			places[i].reason = reason
 			o.addRefusal(schedule.Outcome{Reason: reason})
 			continue
 		}
-		sp.locateData(volumes)
 		if name, t := sp.stoppingUser(volumes); t != nil {
 			places[i].reason = stillInUse(name, t)
 			o.addRefusal(schedule.Outcome{Reason: places[i].reason, LacksResources: true}) // until that task ends
@@ -81,6 +85,38 @@ func (sp *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume,
 		}
 	}
 	return volumes, nil
+}
+
+// locateNewPins sets the node of the volumes that have no pin yet, but have data of earlier tasks. It returns the reason if an
+// operator must choose among several copies, or "".
+func (sp *servicePlanner) locateNewPins(volumes []schedule.Volume) string {
+	for i, v := range volumes {
+		if !v.Node.IsZero() {
+			continue
+		}
+		data, others := sp.unpinnedCopies(v.Name).Locate()
+		if len(others) > 0 {
+			names := []string{sp.nodeNameOf(data.Node.Bytes())}
+			for _, node := range others {
+				names = append(names, sp.nodeNameOf(node.Bytes()))
+			}
+			return awaitsChoice(v.Name, joinNames(names))
+		}
+		volumes[i].Node = data.Node
+	}
+	return ""
+}
+
+// unpinnedCopies returns the result of UnpinnedCopies for one volume of the service.
+func (sp *servicePlanner) unpinnedCopies(volume string) Copies {
+	if sp.unpinned == nil {
+		sp.unpinned = UnpinnedCopies(sp.snap, sp.id)
+	}
+	return sp.unpinned[volume]
+}
+
+func awaitsChoice(volume, nodes string) string {
+	return fmt.Sprintf("volume %s has data on %s; choose the node with: %s", volume, nodes, phrase.PinCommand(volume))
 }
 
 // moving returns the reason if a command moves one of the volumes to another node, or "".
@@ -128,6 +164,16 @@ func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string
 		}
 	}
 	return "", nil
+}
+
+// usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
+func (sp *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
+	for name := range namedVolumes(sp.snap, t.Service, t.Revision, t.Slot, t.Node) {
+		if name == v.Name {
+			return true
+		}
+	}
+	return slices.Contains(t.Volumes, v.ID)
 }
 
 // pin returns the volumes of a task for the plan that places it on node. Those that do not exist yet are

@@ -9,7 +9,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -23,23 +22,14 @@ import (
 type Follower struct {
 	snap    *store.Snapshot
 	service *modelv1.Service
-	// history has the use of each pinned volume, by name. useOf creates it on first use.
-	history map[string]*volumeUse
+	// copies is the result of copiesByVolume, and own has the results of HasOwnVolume by name. Both are filled on first use.
+	copies map[string]map[uint64]Copies
+	own    map[string]bool
 }
 
 // NewFollower returns the Follower of a service.
 func NewFollower(snap *store.Snapshot, service *modelv1.Service) *Follower {
-	return &Follower{snap: snap, service: service}
-}
-
-// A volumeUse states where the tasks of a service have used the name of a pinned volume.
-type volumeUse struct {
-	// last has the newest user of each slot.
-	last map[uint64]*store.Task
-	// own is true if the newest user of a slot was on another node than the pinned volume.
-	own bool
-	// elsewhere has the revisions of all users on other nodes.
-	elsewhere []uint64
+	return &Follower{snap: snap, service: service, own: make(map[string]bool)}
 }
 
 // Volumes returns the pinned volumes that a new task of a revision follows in a slot.
@@ -68,24 +58,40 @@ func (f *Follower) Needs(name string, slots uint64) bool {
 	return false
 }
 
-// HasOwnVolume reports whether the newest task of a slot has used other data with the name of v, on another node.
-func (f *Follower) HasOwnVolume(v *modelv1.Volume) bool { return f.useOf(v).own }
+// HasOwnVolume reports whether a slot has its data in another volume with the name of v, on another node. A slot whose
+// last task has used v does not return to such data.
+func (f *Follower) HasOwnVolume(v *modelv1.Volume) bool {
+	own, known := f.own[v.GetName()]
+	if known {
+		return own
+	}
+	for slot, copies := range f.slotsWith(v) {
+		if copies = copies.sincePin(); len(copies) > 0 {
+			data, _ := copies.Locate()
+			isMember := f.snap.Node(data.Node) != nil
+			if isMember && f.isOwn(data, slot, v) && f.isOwn(copies[0], slot, v) {
+				own = true
+			}
+		}
+	}
+	f.own[v.GetName()] = own
+	return own
+}
 
-// UserBeforePin returns the newest task of a slot that follows v, if it has used the data without the pin, or nil.
-// After a move of v, that task would seem to have had a volume of its own.
-func (f *Follower) UserBeforePin(v *modelv1.Volume) *store.Task {
+// UsedBeforePin reports whether a slot follows v, but has so far used the data of v only without the pin. After a move of v, that
+// slot would seem to have a volume of its own.
+func (f *Follower) UsedBeforePin(v *modelv1.Volume) bool {
 	if v.GetReplacement() != nil {
-		return nil
+		return false
 	}
-	for slot, t := range f.useOf(v).last {
-		if slices.Contains(SnapshotVolumes(f.snap, f.service, f.service.GetTarget(), slot), v.GetName()) {
-			continue
-		}
-		if onHostOf(f.snap, t, v) && !slices.Contains(t.Volumes, idOf(v.GetId())) && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
-			return t
+	for slot, copies := range f.slotsWith(v) {
+		used := slices.ContainsFunc(copies.sincePin(), func(c Copy) bool { return onHostOf(f.snap, c.Node, v) })
+		isSnapshot := slices.Contains(SnapshotVolumes(f.snap, f.service, f.service.GetTarget(), slot), v.GetName())
+		if used && !isSnapshot && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
+			return true
 		}
 	}
-	return nil
+	return false
 }
 
 // NamedVolume returns the pinned volume that a mount of a service names in a slot, or nil. A name that depends on
@@ -118,16 +124,16 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 	if servicemode.HasNodeSlots(f.service.GetSpec()) {
 		return false
 	}
-	switch use := f.useOf(v); {
+	switch {
 	case volumespec.IsSnapshot(m), v.GetReplacement() != nil: // a restore replaces the data of all that name the volume
 		return true
 	case v.GetConfirmed() && servicemode.IsJob(f.service.GetSpec()) && f.allowsNodeOf(number, v): // it has waited for this pin
 		return true
-	case use.own:
+	case f.HasOwnVolume(v):
 		return false
-	case slices.Contains(use.elsewhere, number): // a rollback can restore constraints that lead to the former data
+	case f.hadOwnVolume(number, v): // a rollback can restore constraints that lead to the former data
 		return f.allowsNodeOf(number, v)
-	case m.GetWaitForPin(), len(use.last) > 0:
+	case m.GetWaitForPin(), f.hasUsedName(v):
 		return true
 	}
 	// An older version has accepted the mount, and the tasks must still start.
@@ -146,80 +152,69 @@ func (f *Follower) allowsNodeOf(number uint64, v *modelv1.Volume) bool {
 	return g.EvictingConstraint(&n) == ""
 }
 
-// useOf returns where the tasks of the service have used the name of v.
-func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
-	if f.history == nil {
-		f.history = make(map[string]*volumeUse)
-		for t := range f.snap.TasksByService(idOf(f.service.GetId())) {
-			f.addUser(t)
-		}
-		for name, use := range f.history {
-			pinned := f.snap.VolumeByName(name)
-			for _, t := range use.last {
-				use.own = use.own || f.keepsOwnData(t, pinned)
-				if slices.Contains(t.Volumes, idOf(pinned.GetId())) { // its revision has followed the pin since
-					use.elsewhere = slices.DeleteFunc(use.elsewhere, func(r uint64) bool { return r == t.Revision })
-				}
-			}
-		}
+// slotsWith returns the copies with the name of v, by slot.
+func (f *Follower) slotsWith(v *modelv1.Volume) map[uint64]Copies {
+	if f.copies == nil {
+		f.copies = copiesByVolume(f.snap, idOf(f.service.GetId()))
 	}
-	if use := f.history[v.GetName()]; use != nil {
-		return *use
-	}
-	return volumeUse{}
+	return f.copies[v.GetName()]
 }
 
-// addUser adds t to the history of the pinned volumes that it names. A task whose slot was removed does not
-// count, and neither does one that has ended without a container. One whose node was removed counts only for the
-// pinned volume, which is still there.
-func (f *Follower) addUser(t *store.Task) {
-	if t.Desired == taskstate.Remove || t.Node.IsZero() || t.Held() || t.Terminal() && !mayHaveUsed(t) {
-		return
-	}
-	for _, m := range f.mounts(t.Revision) {
-		v := NamedVolume(f.snap, f.service, m, t.Slot)
-		if v == nil || f.snap.Node(t.Node) == nil && t.Node != idOf(v.GetNode()) {
-			continue
-		}
-		use := f.history[v.GetName()]
-		if use == nil {
-			use = &volumeUse{last: make(map[uint64]*store.Task)}
-			f.history[v.GetName()] = use
-		}
-		if last := use.last[t.Slot]; last == nil || last.CreatedIndex < t.CreatedIndex {
-			use.last[t.Slot] = t
-		}
-		if f.keepsOwnData(t, v) && !slices.Contains(use.elsewhere, t.Revision) {
-			use.elsewhere = append(use.elsewhere, t.Revision)
+// hasUsedName reports whether a slot has a copy with the name of v. A copy on a removed node counts only if v is there.
+func (f *Follower) hasUsedName(v *modelv1.Volume) bool {
+	for _, copies := range f.slotsWith(v) {
+		if slices.ContainsFunc(copies, func(c Copy) bool { return f.snap.Node(c.Node) != nil || c.Node == idOf(v.GetNode()) }) {
+			return true
 		}
 	}
+	return false
 }
 
-// keepsOwnData reports whether the successors of t stay away from v. The node of a task from a backup proves nothing if v
-// was pinned or moved after the backup: the data of the task can be in v now.
-func (f *Follower) keepsOwnData(t *store.Task, v *modelv1.Volume) bool {
+// hadOwnVolume reports whether a revision was the last to use another volume with the name of v, and has not followed the pin since.
+func (f *Follower) hadOwnVolume(number uint64, v *modelv1.Volume) (had bool) {
+	for slot, copies := range f.slotsWith(v) {
+		if last := copies[0]; last.wasPinned() && last.revision == number {
+			return false
+		}
+		had = had || slices.ContainsFunc(copies, func(c Copy) bool {
+			return c.revision == number && f.snap.Node(c.Node) != nil && f.isOwn(c, slot, v)
+		})
+	}
+	return had
+}
+
+// isOwn reports whether a copy of a slot has other data than v. A copy that a restored swarm knows from its backup proves nothing
+// if v was pinned or moved after the backup: the data of the copy can be in v now.
+func (f *Follower) isOwn(c Copy, slot uint64, v *modelv1.Volume) bool {
 	restored := f.snap.Cluster().GetHistoryIndex()
 	found := v.GetMeta().GetCreatedIndex() == f.snap.Node(idOf(v.GetNode())).GetVolumesIndex() // by the first list of its node
-	outdated := t.CreatedIndex < restored && v.GetMeta().GetVersion() >= restored && (found || v.GetMoved())
-	return !outdated && HasOwnData(f.snap, t, v)
+	changedSinceBackup := v.GetMeta().GetVersion() >= restored && (found || v.GetMoved())
+	if c.used < restored && changedSinceBackup {
+		return false
+	}
+	return !c.wasPinned() && isOtherData(f.snap, slot, c.Node, v)
 }
 
 // HasOwnData reports whether t, whose mount names v, is on another node with a volume of its own. That is not so
-// if v has moved away from there, if that host has joined again as the node of v, or if an operator has given up
-// that data by ending its pin or by a restore.
+// if v has moved away from there, or if an operator has given up that data by ending its pin.
 func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	replaced := v.GetReplacement() != nil && t.Slot != 0
-	return !replaced && IsAwayFrom(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil })
+	return !t.Node.IsZero() && !hadPin(snap, t, v) && isOtherData(snap, t.Slot, t.Node, v)
+}
+
+// isOtherData reports whether a slot keeps a volume with the name of v on a node apart from v. A restore of v replaces the data of
+// all slots, except in a global service.
+func isOtherData(snap *store.Snapshot, slot uint64, node id.ID, v *modelv1.Volume) bool {
+	return (v.GetReplacement() == nil || slot == 0) && !onHostOf(snap, node, v)
 }
 
 // IsAwayFrom reports whether t, whose mount names v, is on another host and has not got v.
 func IsAwayFrom(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return !t.Node.IsZero() && !onHostOf(snap, t, v) && !slices.Contains(t.Volumes, idOf(v.GetId()))
+	return !t.Node.IsZero() && !onHostOf(snap, t.Node, v) && !slices.Contains(t.Volumes, idOf(v.GetId()))
 }
 
-// onHostOf reports whether t is on the node of v, or on a former record of its host.
-func onHostOf(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return t.Node == idOf(v.GetNode()) || !v.GetMoved() && bytes.Equal(snap.Node(t.Node).GetDescription().GetVolumes()[v.GetName()], v.GetId())
+// onHostOf reports whether node is the node of v, or a former record of its host.
+func onHostOf(snap *store.Snapshot, node id.ID, v *modelv1.Volume) bool {
+	return node == idOf(v.GetNode()) || !v.GetMoved() && bytes.Equal(snap.Node(node).GetDescription().GetVolumes()[v.GetName()], v.GetId())
 }
 
 // followed returns the pinned volumes that a new task follows.

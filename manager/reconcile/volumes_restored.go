@@ -101,7 +101,7 @@ func (sp *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome)
 		case len(silent.expected) > 0:
 			return silent.await(v.Name, o)
 		case len(nodes) > 1, len(nodes) == 1 && !bytes.Equal(nodes[0].GetId(), found.GetNode()): // the other one can be an older copy
-			return fmt.Sprintf("volume %s has data on %s; choose the node with: %s", v.Name, strings.Join(names, " and "), phrase.PinCommand(v.Name))
+			return awaitsChoice(v.Name, strings.Join(names, " and "))
 		case found == nil && sp.mayHaveLostData(v.Name, silent):
 			sp.missesVolume = true
 			place := "on a host that joined after the backup; let that host join again"
@@ -126,7 +126,7 @@ func (sp *servicePlanner) mayHaveLostData(name string, silent *silentNodes) bool
 	switch {
 	case sp.service.GetMeta().GetCreatedIndex() >= restored, sp.service.GetReleasedVolumes()[name] == restored:
 		return false
-	case sp.unpinnedUsers()[name] != nil: // its data is on the node of this task
+	case len(sp.unpinnedCopies(name)) > 0: // the slots know where the data is
 		return false
 	}
 	return len(silent.lost) > 0 || sp.now.Before(restoredAt.Add(searchTime)) || sp.service.GetMissingVolumeHistory() == restored

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
@@ -37,32 +38,24 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 
 // leftData adds the local volumes that the slots of tasks have left on other nodes.
 func (e *explainer) leftData(tasks []*store.Task) {
-	var all []reconcile.LocalData
-	users := make(map[reconcile.LocalData][]*store.Task)
+	type place struct {
+		volume string
+		node   id.ID
+	}
+	var all []place
+	users := make(map[place][]*store.Task)
 	for _, t := range tasks {
-		if data, _ := reconcile.LeftData(e.snap, t); !data.Node.IsZero() {
-			if users[data] = append(users[data], t); len(users[data]) == 1 {
-				all = append(all, data)
+		if left, _ := reconcile.LeftData(e.snap, t); !left.Node.IsZero() {
+			at := place{left.Volume, left.Node}
+			if users[at] = append(users[at], t); len(users[at]) == 1 {
+				all = append(all, at)
 			}
 		}
 	}
-	for _, data := range all {
-		text := fmt.Sprintf("%s: earlier data of volume %s is on %s", display.TaskNames(e.snap, users[data]), data.Volume, e.nodeName(data.Node))
-		e.add(rankNoted, text, "ctl volume ls --size", append(e.places(users[data]), e.returnToData(users[data][0], data)...)...)
-	}
-}
-
-// returnToData returns the steps that bring t back to its data. The pin is last, because it chooses the copy that t uses.
-func (e *explainer) returnToData(t *store.Task, data reconcile.LocalData) []string {
-	const cause = "each node has its own data in a volume without a pin"
-	spec, node := e.snap.Service(t.Service).GetSpec(), e.nodeName(data.Node)
-	if spec.GetReplicated().GetReplicas() != 1 || e.snap.Node(data.Node) == nil { // a constraint would move all replicas, or match no node
-		return []string{cause, "to use that data, copy it from " + defaultVolumesDir + data.Volume + "/_data on " + node}
-	}
-	return []string{
-		cause,
-		fmt.Sprintf("to return to that data when %s is ready and active: ctl service update --constraint-add node.id==%s %s", node, data.Node, spec.GetName()),
-		"only then add volume-opt=pin=true, which pins the copy that the task uses, and remove the constraint afterwards",
+	for _, at := range all {
+		text := fmt.Sprintf("%s: earlier data of volume %s is on %s", display.TaskNames(e.snap, users[at]), at.volume, e.nodeName(at.node))
+		cause := "each node has its own data in a volume without a pin, in " + defaultVolumesDir + at.volume + "/_data"
+		e.add(rankNoted, text, "ctl volume ls --size", append(e.places(users[at]), cause)...)
 	}
 }
 

@@ -41,10 +41,6 @@ func TestADrainAndExplainSayWhereTheDataOfATaskStays(t *testing.T) {
 			if got := w.FormatAnswer("web"); strings.Contains(got, finding) != want {
 				t.Errorf("pin=%s: %s\nwant %q: %v", pin, got, finding, want)
 			}
-			back := "ctl service update --constraint-add node.id==" + num(1).String() + " web"
-			if got, _, _ := strings.Cut(w.FormatAnswer("web"), "pin=true"); strings.Contains(got, back) != want {
-				t.Errorf("pin=%s: %s\nwant %q before the pin: %v", pin, got, back, want)
-			}
 		})
 	}
 }

@@ -69,12 +69,8 @@ func checkEarlierUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 		if svc.GetRemoving() || !mayMount(snap, idOf(svc.GetId()), v.GetName()) {
 			continue
 		}
-		t := reconcile.NewFollower(snap, svc).UserBeforePin(v)
-		if t == nil {
+		if !reconcile.NewFollower(snap, svc).UsedBeforePin(v) {
 			continue
-		}
-		if !t.Terminal() {
-			return refuseRunning(snap, v.GetName(), t)
 		}
 		name := svc.GetSpec().GetName()
 		hint := "stop the service with: ctl service scale " + name + "=0"

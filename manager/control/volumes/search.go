@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -19,7 +20,6 @@ import (
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -49,10 +49,14 @@ type newPin struct {
 	known bool
 	// hasDevice is true if the options of the mount name a file system.
 	hasDevice bool
-	// hadData is true if a service had the mount without a pin, and its data is on a node. lastNode is the node of its last task with that, if known.
+	// hadData is true if a service had the mount without a pin, and its data is on a node. lastNode is that node, if a slot knows it.
 	hadData  bool
 	lastNode id.ID
-	labels   map[string]string
+	// located is the node on which the changed service has its data. It gets the pin if no node reports a copy.
+	located id.ID
+	// unanswered are the nodes that have a copy according to the slots, and have not answered.
+	unanswered []id.ID
+	labels     map[string]string
 }
 
 // ChangeService is [request.Change] for a request that creates or updates a service. The same transaction pins the new pinned
@@ -83,7 +87,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare 
 		if pins, located = newPinsOf(tx.Base(), tx.Snapshot, x); len(pins) > 0 {
 			return errSearchFirst
 		}
-		return pinToTasks(tx, located)
+		return nil
 	})
 	if !errors.Is(err, errSearchFirst) {
 		return a, nil, err
@@ -108,8 +112,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare 
 	return a, append(warnings, s.markPinned(ctx, pinned)...), nil
 }
 
-// newPinsOf returns the volumes that a change of a service pins. The last task shows where the data of the located ones is,
-// and the nodes must be asked for the others.
+// newPinsOf returns the volumes that a change of a service pins. The located ones are those whose data the slots of the service know.
 func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 	old, next := withTemplate(before, before.Service(x)), withTemplate(after, after.Service(x))
 	pins, located = pinsOfChange(after, old, next), newPins{}
@@ -117,30 +120,28 @@ func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 	if len(pins) == 0 {
 		return nil, nil
 	}
-	var services []*controlv1.ServiceView
-	for svc := range before.Services() {
-		services = append(services, withTemplate(before, svc))
-	}
-	nodes, slots := locatedByTasks(after, next.GetService()), countSlots(before, services)
-	// A restored state can be older than the pin and a move of the volume, so its tasks prove nothing until all nodes have reported.
+	// A restored state can be older than the pin and a move of the volume, so its slots prove nothing until all nodes have reported.
 	current := !slices.ContainsFunc(slices.Collect(after.Nodes()), after.AwaitsVolumes)
+	// Other constraints can be meant to lead to other data.
+	keepsConstraints := slices.Equal(old.GetTemplate().GetPlacement().GetConstraints(), next.GetTemplate().GetPlacement().GetConstraints())
+	nodes := locatedByTasks(after, next.GetService())
 	for name, p := range pins {
-		p.lastNode = nodes[name]
-		if pins[name] = p; current && !p.lastNode.IsZero() && slots[name] == 1 && keepsPlaces(old, next) {
+		if p.lastNode = nodes[name]; current && keepsConstraints && !p.lastNode.IsZero() {
+			p.located = p.lastNode
 			located[name] = p
-			delete(pins, name)
 		}
+		pins[name] = p
 	}
 	return pins, located
 }
 
-// pinToTasks pins volumes to the nodes of their last tasks. The record exists before the next task does, so that the data is
-// protected also while its node is away. That task has the node write the id beside the data.
+// pinToTasks pins the located volumes that pinToData has not pinned. The record exists before the next task does, so that the
+// data is protected also while its node is away. That task has the node write the id beside the data.
 func pinToTasks(tx *store.Tx, located newPins) (err error) {
 	for _, name := range slices.Sorted(maps.Keys(located)) {
 		if p := located[name]; tx.VolumeByName(name) == nil {
-			v := &modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.lastNode.Bytes()}
-			if earlier := tx.Node(p.lastNode).GetDescription().GetVolumes()[name]; !idOf(earlier).IsZero() { // the node accepts no other id
+			v := &modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.located.Bytes()}
+			if earlier := tx.Node(p.located).GetDescription().GetVolumes()[name]; !idOf(earlier).IsZero() { // the node accepts no other id
 				v.Id, v.Used = earlier, true
 			}
 			err = errors.Join(err, tx.PutVolume(v))
@@ -192,68 +193,37 @@ func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[stri
 	}
 }
 
-// countSlots returns how many slots of the services mount each volume, by its name. Without a pin, each slot can have
-// data on another node.
-func countSlots(snap *store.Snapshot, services []*controlv1.ServiceView) map[string]uint64 {
-	all := make(map[string]uint64)
-	for _, v := range services {
-		slots, own := max(1, lookup.SlotCount(v.GetService())), make(map[string]uint64)
-		for name, m := range slotMounts(v, lookup.Slots(snap, v.GetService())) {
-			if own[name] = slots; strings.Contains(m.GetSource(), ".Task.Slot") {
-				own[name] = 1
-			}
-		}
-		for name, n := range own {
-			all[name] += n
-		}
-	}
-	return all
-}
-
-// keepsPlaces reports whether the new tasks of a changed service can follow the records of its present ones. The records
-// of removed slots, and those of a job's earlier runs, can be deleted before the next task starts. Other constraints can
-// be meant to lead to other data.
-func keepsPlaces(old, next *controlv1.ServiceView) bool {
-	was, is := old.GetService().GetSpec().GetReplicated().GetReplicas(), next.GetService().GetSpec().GetReplicated().GetReplicas()
-	return was > 0 && is >= was && slices.Equal(old.GetTemplate().GetPlacement().GetConstraints(), next.GetTemplate().GetPlacement().GetConstraints())
-}
-
-// locatedByTasks returns the nodes of the volumes whose last task has used them without a pin, and keeps its record, by the
-// names of the volumes.
+// locatedByTasks returns the node with the data of each volume that a service uses without a pin, by the name of the volume.
 func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]id.ID {
-	located, newest := make(map[string]id.ID), make(map[string]uint64)
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
-		if !t.HadContainer() || snap.Node(t.Node) == nil {
-			continue
-		}
-		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
-			if name, err := placeholder.VolumeName(m, svc, t.Slot); err == nil && featurelevel.IsVolume(m) && t.CreatedIndex >= newest[name] {
-				if located[name], newest[name] = t.Node, t.CreatedIndex; volumespec.IsPinned(m) || t.Desired == taskstate.Remove {
-					delete(located, name)
-				}
-			}
-		}
+	nodes := make(map[string]id.ID)
+	for name, copies := range reconcile.UnpinnedCopies(snap, idOf(svc.GetId())) {
+		data, _ := copies.Locate()
+		nodes[name] = data.Node
 	}
-	return located
+	return nodes
 }
 
 // searchData asks all nodes for the volumes of pins, and returns those with data. It returns an error if several nodes
-// have one of them.
+// have one of them. For a node that does not answer, the copies that the slots know count.
 func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newPins) (found []*controlv1.VolumeView, warnings []string, err error) {
 	names, req := slices.Sorted(maps.Keys(pins)), &dispatchv1.ListVolumesRequest{}
 	if len(names) <= maxSearchedNames {
 		req.Names = names
 	}
+	views, silent, unanswered := s.askNodes(ctx, snap, req)
 	for svc := range snap.Services() {
 		if used := pins.addUser(snap, withTemplate(snap, svc)); len(used) > 0 {
 			pins.addLastNodes(snap, used, locatedByTasks(snap, svc))
 		}
+		if len(unanswered) > 0 {
+			pins.addUnanswered(reconcile.UnpinnedCopies(snap, idOf(svc.GetId())), unanswered)
+		}
 	}
-	views, silent := s.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), req)
-	silent = append(silent, absentHosts(snap, hasLeft, "has left the swarm")...) // it can join again
-	if found, warnings, err = chooseData(pins, views); err != nil {
+	if found, warnings, err = chooseData(snap, pins, views); err != nil {
 		return nil, nil, err
 	}
+	// A pin can wait for the node with the only copy.
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(pins[name].unanswered, pins[name].located) })
 	for _, name := range names {
 		if err := pins[name].checkAbsentNodes(snap, name, found, silent); err != nil {
 			return nil, nil, err
@@ -262,8 +232,39 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 	return found, append(warnings, silentWarnings(names, silent)...), nil
 }
 
+// askNodes returns the volumes of all nodes. silent has the reasons why nodes have not answered. unanswered has those nodes, unless
+// their host has joined again as another node.
+func (s *Server) askNodes(ctx context.Context, snap *store.Snapshot, req *dispatchv1.ListVolumesRequest) (views []*controlv1.VolumeView, silent []string, unanswered []id.ID) {
+	nodes := slices.Collect(snap.Nodes())
+	answers, errs := make([][]*controlv1.VolumeView, len(nodes)), make([][]string, len(nodes))
+	var asked sync.WaitGroup
+	for i := range nodes {
+		asked.Go(func() { answers[i], errs[i] = s.volumesOf(ctx, snap, nodes[i:i+1], req) })
+	}
+	asked.Wait()
+	for i, old := range nodes {
+		if (len(errs[i]) > 0 || hasLeft(old)) && !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
+			unanswered = append(unanswered, idOf(old.GetId()))
+		}
+	}
+	left := absentHosts(snap, hasLeft, "has left the swarm") // it can join again
+	return slices.Concat(answers...), append(slices.Concat(errs...), left...), unanswered
+}
+
+// addUnanswered adds those of the nodes to the pins that have one of the copies.
+func (n newPins) addUnanswered(copies map[string]reconcile.Copies, nodes []id.ID) {
+	for name := range copies {
+		for _, c := range copies[name] {
+			if p, asked := n[name]; asked && slices.Contains(nodes, c.Node) && !slices.Contains(p.unanswered, c.Node) {
+				p.unanswered = append(p.unanswered, c.Node)
+				n[name] = p
+			}
+		}
+	}
+}
+
 // chooseData returns the volumes in views that have the data for pins. It leaves out names that are pinned already.
-func chooseData(pins newPins, views []*controlv1.VolumeView) (found []*controlv1.VolumeView, warnings []string, err error) {
+func chooseData(snap *store.Snapshot, pins newPins, views []*controlv1.VolumeView) (found []*controlv1.VolumeView, warnings []string, err error) {
 	used, pinned := make(map[string][]*controlv1.VolumeView), make(map[string]bool)
 	for _, v := range views {
 		name := v.GetVolume().GetName()
@@ -279,8 +280,8 @@ func chooseData(pins newPins, views []*controlv1.VolumeView) (found []*controlv1
 		case pinned[name]:
 		case pins[name].known && len(unpinned) > 0: // an operator has given up the data of this service
 			warnings = append(warnings, fmt.Sprintf("volume %s was unpinned: the service gets an empty volume, not the data on %s", name, listNodes(unpinned)))
-		case len(copies) > 1:
-			return nil, nil, refuseSeveralCopies(name, copies)
+		case len(copies)+len(pins[name].unanswered) > 1:
+			return nil, nil, refuseSeveralCopies(snap, name, copies, pins[name].unanswered)
 		default:
 			found = append(found, copies...)
 		}
@@ -296,7 +297,7 @@ func (p newPin) takes(v *modelv1.NodeVolume) bool {
 
 // silentWarnings returns the warning for the nodes that did not list their volumes. silent has their errors.
 func silentWarnings(names, silent []string) []string {
-	if len(silent) == 0 {
+	if len(names) == 0 || len(silent) == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("a node that does not answer may have data of %s, which is pinned without that data: %s",
@@ -316,9 +317,14 @@ func listNodes(copies []*controlv1.VolumeView) string {
 	return strings.Join(firstOf(slices.Sorted(slices.Values(nodeRefs(copies)))), ", ")
 }
 
-func refuseSeveralCopies(name string, copies []*controlv1.VolumeView) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(copies), listNodes(copies)),
-		"choose the node with: ctl volume create --opt pin=true --node NODE "+name)
+func refuseSeveralCopies(snap *store.Snapshot, name string, copies []*controlv1.VolumeView, unanswered []id.ID) error {
+	nodes := nodeRefs(copies)
+	for _, node := range unanswered {
+		nodes = append(nodes, display.NodeRefOf(snap, node)+" (does not answer)")
+	}
+	slices.Sort(nodes)
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
+		"choose the node with: "+phrase.PinCommand(name))
 }
 
 // pinToData pins the volumes in found to their nodes, and returns the new records. Data that was pinned before keeps its id.

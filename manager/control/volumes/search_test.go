@@ -171,13 +171,15 @@ func TestARefusedRequestPinsNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyANewPinWithoutATaskAsksTheNodes(t *testing.T) {
+func TestOnlyANewPinAsksTheNodes(t *testing.T) {
 	t.Parallel()
 	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}})
 	w.Task(91, w.Create(plainService("data", 1)), 1, 2, taskstate.Running)
-	// If the slot is removed, so is the record of its task.
-	err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { addPin(req); req.Spec.GetReplicated().Replicas = 0 })
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
+	// The slot does not know the copy on dev03, as after scaling to 0 and back.
+	w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
+	if err := w.createPin("dev02"); err != nil {
+		t.Fatal(err)
+	}
 	w.pin("other")
 	w.calls.Store(0)
 	w.Create(web())

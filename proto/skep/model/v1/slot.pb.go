@@ -78,8 +78,8 @@ func (TaskRole) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_slot_proto_rawDescGZIP(), []int{0}
 }
 
-// SlotMemory has the failures of the earlier tasks of a slot, in the revision of the task that carries it. So no
-// decision depends on the tasks that the history keeps. From feature level 4.
+// SlotMemory describes the earlier tasks of a slot: their failures in the revision of the task that carries the memory, and
+// where they have left data. So no decision depends on the tasks that the history keeps. From feature level 4.
 type SlotMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of tasks that ended by themselves.
@@ -92,8 +92,10 @@ type SlotMemory struct {
 	Failures []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
 	// The revision that the slot had before, if no program of a later one can have started in it. From feature level 5.
 	FallbackRevision uint64 `protobuf:"varint,6,opt,name=fallback_revision,json=fallbackRevision,proto3" json:"fallback_revision,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The named volumes that earlier tasks of any revision have used, the last use first. From feature level 6.
+	Copies        []*VolumeCopy `protobuf:"bytes,7,rep,name=copies,proto3" json:"copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SlotMemory) Reset() {
@@ -161,6 +163,103 @@ func (x *SlotMemory) GetFallbackRevision() uint64 {
 	return 0
 }
 
+func (x *SlotMemory) GetCopies() []*VolumeCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+// A VolumeCopy is a named volume on one node, as the tasks of a slot have used it. Each index is the created_index of a
+// task, or 0 if there is no such task.
+type VolumeCopy struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Node   []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The last task that may have written to the copy.
+	UsedIndex uint64 `protobuf:"varint,3,opt,name=used_index,json=usedIndex,proto3" json:"used_index,omitempty"`
+	// The revision of that task.
+	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The last task that has run with the copy as the incumbent of the slot.
+	ServedIndex uint64 `protobuf:"varint,5,opt,name=served_index,json=servedIndex,proto3" json:"served_index,omitempty"`
+	// The last task that had the copy as a pinned volume.
+	PinnedIndex   uint64 `protobuf:"varint,6,opt,name=pinned_index,json=pinnedIndex,proto3" json:"pinned_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeCopy) Reset() {
+	*x = VolumeCopy{}
+	mi := &file_skep_model_v1_slot_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeCopy) ProtoMessage() {}
+
+func (x *VolumeCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_slot_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeCopy.ProtoReflect.Descriptor instead.
+func (*VolumeCopy) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_slot_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VolumeCopy) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *VolumeCopy) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *VolumeCopy) GetUsedIndex() uint64 {
+	if x != nil {
+		return x.UsedIndex
+	}
+	return 0
+}
+
+func (x *VolumeCopy) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *VolumeCopy) GetServedIndex() uint64 {
+	if x != nil {
+		return x.ServedIndex
+	}
+	return 0
+}
+
+func (x *VolumeCopy) GetPinnedIndex() uint64 {
+	if x != nil {
+		return x.PinnedIndex
+	}
+	return 0
+}
+
 // TaskFailures are the recent failures of the tasks of a slot on one node.
 type TaskFailures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -176,7 +275,7 @@ type TaskFailures struct {
 
 func (x *TaskFailures) Reset() {
 	*x = TaskFailures{}
-	mi := &file_skep_model_v1_slot_proto_msgTypes[1]
+	mi := &file_skep_model_v1_slot_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -188,7 +287,7 @@ func (x *TaskFailures) String() string {
 func (*TaskFailures) ProtoMessage() {}
 
 func (x *TaskFailures) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_slot_proto_msgTypes[1]
+	mi := &file_skep_model_v1_slot_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -201,7 +300,7 @@ func (x *TaskFailures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskFailures.ProtoReflect.Descriptor instead.
 func (*TaskFailures) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_slot_proto_rawDescGZIP(), []int{1}
+	return file_skep_model_v1_slot_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TaskFailures) GetNode() []byte {
@@ -236,7 +335,7 @@ var File_skep_model_v1_slot_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_slot_proto_rawDesc = "" +
 	"\n" +
-	"\x18skep/model/v1/slot.proto\x12\rskep.model.v1\"\xc8\x01\n" +
+	"\x18skep/model/v1/slot.proto\x12\rskep.model.v1\"\xfb\x01\n" +
 	"\n" +
 	"SlotMemory\x12\x12\n" +
 	"\x04ends\x18\x01 \x01(\x04R\x04ends\x12\x1b\n" +
@@ -244,7 +343,17 @@ const file_skep_model_v1_slot_proto_rawDesc = "" +
 	"\n" +
 	"short_runs\x18\x03 \x01(\rR\tshortRuns\x127\n" +
 	"\bfailures\x18\x04 \x03(\v2\x1b.skep.model.v1.TaskFailuresR\bfailures\x12+\n" +
-	"\x11fallback_revision\x18\x06 \x01(\x04R\x10fallbackRevisionJ\x04\b\x05\x10\x06\"d\n" +
+	"\x11fallback_revision\x18\x06 \x01(\x04R\x10fallbackRevision\x121\n" +
+	"\x06copies\x18\a \x03(\v2\x19.skep.model.v1.VolumeCopyR\x06copiesJ\x04\b\x05\x10\x06\"\xb9\x01\n" +
+	"\n" +
+	"VolumeCopy\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\fR\x04node\x12\x1d\n" +
+	"\n" +
+	"used_index\x18\x03 \x01(\x04R\tusedIndex\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\x12!\n" +
+	"\fserved_index\x18\x05 \x01(\x04R\vservedIndex\x12!\n" +
+	"\fpinned_index\x18\x06 \x01(\x04R\vpinnedIndex\"d\n" +
 	"\fTaskFailures\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x0e\n" +
@@ -269,19 +378,21 @@ func file_skep_model_v1_slot_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_slot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_model_v1_slot_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_skep_model_v1_slot_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_skep_model_v1_slot_proto_goTypes = []any{
 	(TaskRole)(0),        // 0: skep.model.v1.TaskRole
 	(*SlotMemory)(nil),   // 1: skep.model.v1.SlotMemory
-	(*TaskFailures)(nil), // 2: skep.model.v1.TaskFailures
+	(*VolumeCopy)(nil),   // 2: skep.model.v1.VolumeCopy
+	(*TaskFailures)(nil), // 3: skep.model.v1.TaskFailures
 }
 var file_skep_model_v1_slot_proto_depIdxs = []int32{
-	2, // 0: skep.model.v1.SlotMemory.failures:type_name -> skep.model.v1.TaskFailures
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 0: skep.model.v1.SlotMemory.failures:type_name -> skep.model.v1.TaskFailures
+	2, // 1: skep.model.v1.SlotMemory.copies:type_name -> skep.model.v1.VolumeCopy
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_slot_proto_init() }
@@ -295,7 +406,7 @@ func file_skep_model_v1_slot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_slot_proto_rawDesc), len(file_skep_model_v1_slot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
