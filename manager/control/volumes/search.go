@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -236,19 +235,16 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 // their host has joined again as another node.
 func (s *Server) askNodes(ctx context.Context, snap *store.Snapshot, req *dispatchv1.ListVolumesRequest) (views []*controlv1.VolumeView, silent []string, unanswered []id.ID) {
 	nodes := slices.Collect(snap.Nodes())
-	answers, errs := make([][]*controlv1.VolumeView, len(nodes)), make([][]string, len(nodes))
-	var asked sync.WaitGroup
-	for i := range nodes {
-		asked.Go(func() { answers[i], errs[i] = s.volumesOf(ctx, snap, nodes[i:i+1], req) })
-	}
-	asked.Wait()
-	for i, old := range nodes {
-		if (len(errs[i]) > 0 || hasLeft(old)) && !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
+	views, errs := s.listOnNodes(ctx, snap, nodes, req)
+	addUsers(snap, views...)
+	for _, old := range nodes {
+		_, isSilent := errs[idOf(old.GetId())]
+		if (isSilent || hasLeft(old)) && !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
 			unanswered = append(unanswered, idOf(old.GetId()))
 		}
 	}
 	left := absentHosts(snap, hasLeft, "has left the swarm") // it can join again
-	return slices.Concat(answers...), append(slices.Concat(errs...), left...), unanswered
+	return views, append(inOrderOf(nodes, errs), left...), unanswered
 }
 
 // addUnanswered adds those of the nodes to the pins that have one of the copies.
