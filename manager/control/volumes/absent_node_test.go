@@ -34,12 +34,16 @@ func withAbsentData(t *testing.T) searchWorld {
 	return w
 }
 
-// pinAndLose adds the pin just before the managers give dev04 up.
+// pinAndLose adds the pin just before the managers give dev04 up. The copy on dev03 appears only afterwards, because it would
+// prevent the pin.
 func (w searchWorld) pinAndLose() {
 	w.Helper()
+	other := w.nodes[3]
+	w.nodes[3] = nil
 	if err := w.Update("db", addPin); err != nil {
 		w.Fatal(err)
 	}
+	w.nodes[3] = other
 	w.MarkDown(4, w.Snapshot().Now().UnixNano())
 	w.wantPlaces("pending")
 }

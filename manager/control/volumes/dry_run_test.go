@@ -26,7 +26,7 @@ func TestADryRunSearchesForDataOnceAndPinsNothing(t *testing.T) {
 func TestADryRunAcceptsAPinWhoseDataIsKnown(t *testing.T) {
 	t.Parallel()
 	copies := swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}}
-	byTask, byOperator := newSearchWorld(t, copies), newSearchWorld(t, copies)
+	byTask, byOperator := newSearchWorld(t, swarmtest.NodeVolumes{3: copies[3]}), newSearchWorld(t, copies)
 	byTask.Task(91, byTask.Create(plainService("data", 1)), 1, 3, taskstate.Running)
 	byTask.WantDryRun([]*controlv1.TrialChange{byTask.Edit("db", addPin)})
 	if err := byOperator.createPin("dev02"); err != nil {

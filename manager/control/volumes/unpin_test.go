@@ -90,15 +90,17 @@ func TestTheHintForAnUnusedPinAgainstAConstraintWorks(t *testing.T) {
 	})
 }
 
-// TestTheHintForAnUnusedPinKeepsOlderData: the update that added the pin had a wrong image.
+// TestTheHintForAnUnusedPinKeepsOlderData: dev01 did not answer when the update added the pin.
 func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, swarmtest.NodeVolumes{1: {{Name: "data"}}})
+	w := newSearchWorld(t, nil)
 	x := w.Create(plainService("data", 1))
 	w.Task(91, x, 1, 1, taskstate.Running)
+	delete(w.nodes, 1)
 	if err := w.Update("db", addPin); err != nil {
 		t.Fatal(err)
 	}
+	w.nodes[1] = []*modelv1.NodeVolume{{Name: "data"}}
 	const want = "ctl volume create --opt pin=true --node dev01 data, then ctl service scale db=0, then ctl volume move --to NODE data"
 	if got := volumes.MoveHint(w.Snapshot(), w.Snapshot().Service(x), w.Snapshot().VolumeByName("data")); !strings.HasSuffix(got, want) {
 		t.Errorf("hint %q, want %q", got, want)

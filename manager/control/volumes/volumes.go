@@ -7,7 +7,7 @@
 //
 // Invariants:
 //
-//   - The managers search the nodes for the data of a name before they pin it, unless the last task shows where it is.
+//   - The managers search the nodes for the data of a name before they pin it, and never choose between two copies.
 //   - Only the request of an operator deletes data. A replacement deletes none.
 //   - A list reads each service once, however many volumes it has.
 package volumes
