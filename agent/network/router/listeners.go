@@ -143,7 +143,9 @@ func socketAddress(text string) netip.Addr {
 // competesWith reports whether a service publishes the port of the socket. want contains the planned rules of the host.
 func (s socket) competesWith(want plan.Ruleset) bool {
 	_, published := want.Elements[plan.Element{Set: "ports", Key: s.String()}]
-	return published && !s.isNameserver()
+	_, onLoopback := want.Elements[plan.Element{Set: "loopback_ports", Key: s.String()}]
+	isShadowed := published || onLoopback && s.reach()&plan.LoopbackAddresses != 0
+	return isShadowed && !s.isNameserver()
 }
 
 // observeSockets finds the sockets of the host's processes with the port of the tunnel or with a published one. want
