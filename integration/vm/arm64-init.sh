@@ -30,7 +30,7 @@ image=127.0.0.1:5000/probe
 
 registry 127.0.0.1:5000 probe:latest=/image.tar 2>/var/log/registry.log &
 ip netns exec lan httpd -p 80 -h /etc
-must 'the host check passes' 'ctl host check'
+TRIES=3 must 'the host check passes' 'ctl host check'
 ctl daemon >/var/log/daemon.log 2>&1 &
 TRIES=100 must 'the daemon starts' 'grep serving /var/log/registry.log && test -S /run/skep/ctl.sock'
 must 'creates a swarm' "ctl swarm init --advertise-addr 10.99.0.11 && ctl version --format '{{.Client.Arch}}' | grep -x arm64"
