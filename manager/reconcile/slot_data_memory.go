@@ -31,7 +31,8 @@ func (sp *servicePlanner) memoryWithCopies(plan orchestrate.SlotPlan) *modelv1.S
 }
 
 // dataWitnesses returns the tasks among expired that must stay, because no other task shows one of the copies to keep.
-// From feature level 6, such a task stays only until a later task remembers the copy.
+// From feature level 6, such a task stays only until a later task remembers the copy. The tasks of the data always stay,
+// because they keep "ctl volume rm" from deleting it.
 func (sp *servicePlanner) dataWitnesses(expired []id.ID) map[id.ID]bool {
 	if len(expired) == 0 || !sp.hasNamedVolumes() {
 		return nil
@@ -45,8 +46,9 @@ func (sp *servicePlanner) dataWitnesses(expired []id.ID) map[id.ID]bool {
 	for slot := range slots {
 		tasks := slotTasks(sp.snap, sp.id, slotKey{slot: slot})
 		after := copiesOf(sp.snap, slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return isExpired[t.ID] })...)
-		for _, c := range sp.copiesToKeep(slot, tasks) {
-			if slices.Contains(after, c) {
+		kept := sp.copiesToKeep(slot, tasks)
+		for _, c := range kept {
+			if data, _ := kept.of(c.Volume).Locate(); c != data && slices.Contains(after, c) {
 				continue
 			}
 			for _, t := range tasks {

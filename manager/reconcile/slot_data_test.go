@@ -101,6 +101,7 @@ func TestASlotForgetsItsOldestCopiesButNotItsData(t *testing.T) {
 		if data, _ := c.locate(1); data.Node != nodeID(0) {
 			t.Errorf("the data is on %v, want dev00", data.Node)
 		}
+		c.wantTasks(1, "that protect the data from a removal", c.tasks(1, onNode(0, anyTask)))
 	})
 }
 
