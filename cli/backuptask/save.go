@@ -131,12 +131,15 @@ func (r *run) uploadAfter(ctx context.Context, b *backup, previous backup) error
 	mayBeLive := r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
 	if mayBeLive && previous.ID != "" {
 		// If the previous backup has lost data, restic reports that as an error of the new one.
-		if err := r.upload(ctx, b, "--parent="+previous.ID); !errors.Is(err, errDamaged) {
+		if err := r.upload(ctx, b, "--parent="+previous.ID); !errors.Is(err, errDamaged) || errors.Is(err, errNotWithdrawn) {
 			return err
 		}
 	}
 	return r.upload(ctx, b, "--force")
 }
+
+// errNotWithdrawn means that an incomplete backup may be in the repository. A second upload must not hide that.
+var errNotWithdrawn = errors.New("removal failed")
 
 // upload stores a backup, and sets its id and its size.
 func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
@@ -165,7 +168,7 @@ func (r *run) upload(ctx context.Context, b *backup, parentFlag string) error {
 		return err
 	}
 	if left := r.withdraw(ctx, b.Time); left != nil {
-		return fmt.Errorf("%w; do not restore a backup of %s, whose removal failed: %w", err, b.Time.Format(time.RFC3339), left)
+		return fmt.Errorf("%w; do not restore a backup of %s, whose %w: %w", err, b.Time.Format(time.RFC3339), errNotWithdrawn, left)
 	}
 	return err
 }
