@@ -120,6 +120,23 @@ func TestARemovalWaitsForTheStoppingTaskOfARemovedSlot(t *testing.T) {
 	}
 }
 
+// A rollback of that update would need the data.
+func TestARemovalDoesNotWaitForAnUpdateThatRemovesTheMount(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := twoSlots(t, "option pin")
+		if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil }); err != nil {
+			t.Fatal(err)
+		}
+		w.Settle(nil)
+		began := time.Now()
+		w.WantRefusal(w.removeVolume("db-1"), errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm db-1")
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the removal has waited for %v", waited)
+		}
+	})
+}
+
 func TestARemovalThatHasWaitedDeletesNoOtherData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

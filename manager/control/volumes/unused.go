@@ -110,37 +110,50 @@ func runsElsewhere(snap *store.Snapshot, ended *store.Task) bool {
 	return false
 }
 
-// refuseUsedVolume returns the error for the removal of a volume that services use. It is a lastTasksError if no service keeps
-// the volume. Its hint repeats ref as the caller has typed it: by the next attempt, another form can mean the volume of
+// refuseUsedVolume returns the error for the removal of a volume that services use. It is a lastTasksError if only removed
+// slots use the volume. Its hint repeats ref as the caller has typed it: by the next attempt, another form can mean the volume of
 // another node.
 func refuseUsedVolume(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
-	inUse := phrase.VolumeInUse(v.GetVolume().GetName(), display.ServiceNames(v.GetServices()))
+	name, mayWait := v.GetVolume().GetName(), true
+	inUse := phrase.VolumeInUse(name, display.ServiceNames(v.GetServices()))
 	for _, user := range v.GetServices() {
-		if x, held := snap.Holder(store.ClaimServiceName, user); held && keepsVolume(snap, snap.Service(x), v) {
+		x, held := snap.Holder(store.ClaimServiceName, user)
+		if !held || isLeaving(snap, snap.Service(x), v) {
+			continue
+		}
+		if mayMount(snap, x, name) {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", inUse),
 				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
 		}
+		mayWait = false // the update that removes the mount can still be rolled back
 	}
-	return lastTasksError{rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", inUse),
-		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)}
+	err := rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s, whose last tasks with it have not ended yet", inUse),
+		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)
+	if mayWait {
+		return lastTasksError{err}
+	}
+	return err
 }
 
-// keepsVolume reports whether a service that uses v does so for another reason than tasks that are about to end.
-func keepsVolume(snap *store.Snapshot, svc *modelv1.Service, v *controlv1.VolumeView) bool {
-	name, stopping := v.GetVolume().GetName(), false
-	if !mayMount(snap, idOf(svc.GetId()), name) {
+// isLeaving reports whether a service uses v only with tasks that are about to end, and that no task will replace.
+func isLeaving(snap *store.Snapshot, svc *modelv1.Service, v *controlv1.VolumeView) bool {
+	if svc.GetRemoving() {
+		return true
+	}
+	if hasPinnedData(snap, v) && needsPinned(snap, svc, v.GetVolume().GetName()) {
 		return false
 	}
+	replicated, hasTask := svc.GetSpec().GetReplicated(), false
 	for t := range snap.TasksByService(idOf(svc.GetId())) {
 		if t.Terminal() || !hasVolume(t, v.GetVolume()) {
 			continue
 		}
-		if !isMeantToStop(snap, t) {
-			return true
+		if t.Desired != taskstate.Remove && (replicated == nil || replicated.GetReplicas() > 0) {
+			return false
 		}
-		stopping = true
+		hasTask = true
 	}
-	return !stopping || hasPinnedData(snap, v) && needsPinned(snap, svc, name)
+	return hasTask
 }
 
 // hasVolume reports whether the managers have given v to t, or the node of v lists t.
