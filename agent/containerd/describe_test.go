@@ -12,8 +12,23 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 )
+
+// The agent notices a missing containerd by this error.
+func TestTheDiskUsageIsUnavailableWithoutContainerd(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	r, err := New(Config{Address: filepath.Join(dir, "c.sock"), StateDir: dir, Cluster: id.New(), Node: id.New(), Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = r.Close() }()
+	if _, _, err := r.DiskUsage(t.Context()); !exec.Unavailable(err) {
+		t.Errorf("got %v, want that the runtime is unavailable", err)
+	}
+}
 
 // TestTheHostIsDescribedWithoutContainerd: containerd can start later than the daemon, or hang.
 func TestTheHostIsDescribedWithoutContainerd(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	introspectionapi "github.com/containerd/containerd/api/services/introspection/v1"
 	"github.com/containerd/containerd/v2/plugins/snapshots/overlay/overlayutils"
 	continuity "github.com/containerd/continuity/fs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 )
@@ -57,7 +58,7 @@ func overlayPlugin(ctx context.Context, conn *grpc.ClientConn) (*introspectionap
 		Filters: []string{"type==io.containerd.snapshotter.v1,id==" + overlaySnapshotter},
 	})
 	if len(resp.GetPlugins()) == 0 {
-		return nil, err
+		return nil, errgrpc.ToNative(err)
 	}
 	return resp.GetPlugins()[0], nil
 }
