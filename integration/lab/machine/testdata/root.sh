@@ -14,7 +14,7 @@ for dir in /bin /dev /etc /lib /lib64 /proc /root /run /sbin /sys /tmp /usr /var
 	fi
 done
 mount --make-private $new
-mkdir $new/old
+mkdir $new/old $new/opt
 pivot_root $new $new/old
 cd /
 umount -l /old
