@@ -55,7 +55,7 @@ func (c *controller) snapshotVolumes(ctx context.Context, tmpl *modelv1.TaskTemp
 		defer leave()
 	}
 	c.releaseSnapshots(ctx, c.spec.Task)
-	run := snapshotRun{controller: c, report: volumespec.SnapshotReport{Time: time.Now().UTC()}}
+	run := snapshotRun{controller: c, report: volumespec.SnapshotReport{Time: time.Now().UTC(), Data: map[string]string{}}}
 	if err := run.takeAll(ctx, tmpl); err != nil {
 		c.releaseSnapshots(ctx, c.spec.Task)
 		// Only the text, because withImage repeats a creation after some kinds of errors.
@@ -117,6 +117,9 @@ func (r *snapshotRun) reportArchive(s volumeSnapshot, target string) error {
 func (r *snapshotRun) begin(ctx context.Context, i int, m *modelv1.Mount) (s volumeSnapshot, err error) {
 	v, err := r.attachVolume(ctx, m, true)
 	s = volumeSnapshot{VolumeSnapshot: m.GetVolumeSnapshot(), volume: v.Name, data: v.dir}
+	if v.Pin != nil { // the attachment has compared this id with the one beside the data
+		r.report.Data[m.GetTarget()] = v.Pin.ID.String()
+	}
 	if err != nil || !isCopied(m) {
 		return s, err
 	}

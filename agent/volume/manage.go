@@ -54,7 +54,7 @@ func (m *Manager) describe(ctx context.Context, name string, size bool) (*modelv
 	}
 	v := &modelv1.NodeVolume{
 		Name: name, CreatedAt: r.CreatedAt.UnixNano(), Labels: r.Labels, Options: volumespec.VisibleOptions(r.Options),
-		Path: m.path(name, dataDir), Anonymous: r.Anonymous, Copy: r.copyID(), Unused: m.isUnused(name, r),
+		Path: m.path(name, dataDir), Anonymous: r.Anonymous, Copy: r.copyID(), Unused: m.isUnused(name, r), Origin: r.Origin.message(),
 	}
 	if x, err := id.Parse(r.ID); err == nil {
 		v.Id = x.Bytes()

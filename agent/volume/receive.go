@@ -91,7 +91,9 @@ func (m *Mover) receive(ctx context.Context, t *transfer, req *dispatchv1.Receiv
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return m.adopt(part, name, record{ID: x.String(), Copy: move.String(), CreatedAt: time.Unix(0, v.GetCreatedAt()).UTC(), Labels: v.GetLabels()})
+	return m.adopt(part, name, record{
+		ID: x.String(), Copy: move.String(), CreatedAt: time.Unix(0, v.GetCreatedAt()).UTC(), Labels: v.GetLabels(), Origin: originOf(v.GetOrigin()),
+	})
 }
 
 // mayReceive returns an error if the node has a volume with the name, or cannot have another pinned one.

@@ -13,6 +13,8 @@ import (
 
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/volumespec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // recordFormat is the version of the record's format.
@@ -23,7 +25,7 @@ type record struct {
 	Format int `json:"format"`
 	// ID identifies the data of a pinned volume. The managers have the same id.
 	ID string `json:"id,omitempty"`
-	// Copy is the id of the move that brought the data to this node, or ID after a restore. It is empty for the original.
+	// Copy is the id of the move that brought the data to this node, or ID after a replacement. It is empty for the original.
 	Copy      string            `json:"copy,omitempty"`
 	CreatedAt time.Time         `json:"created_at"`
 	Labels    map[string]string `json:"labels,omitempty"`
@@ -33,8 +35,28 @@ type record struct {
 	Anonymous bool `json:"anonymous,omitempty"`
 	// Unused is true until a task has got the volume. Until then its options can change.
 	Unused bool `json:"unused,omitempty"`
+	// Origin is the backup from which the data was restored.
+	Origin origin `json:"origin,omitzero"`
 	// dataState is the state in which tasks had the data of a pinned volume.
 	dataState
+}
+
+// An origin is a [modelv1.VolumeOrigin] in a record.
+type origin struct {
+	Backup string    `json:"backup"`
+	Time   time.Time `json:"time"`
+}
+
+// originOf converts o. It returns the zero value for nil.
+func originOf(o *modelv1.VolumeOrigin) origin {
+	if volumespec.ValidOrigin(o) == nil {
+		return origin{}
+	}
+	return origin{o.GetBackup(), time.Unix(0, o.GetTime()).UTC()}
+}
+
+func (o origin) message() *modelv1.VolumeOrigin {
+	return volumespec.ValidOrigin(&modelv1.VolumeOrigin{Backup: o.Backup, Time: o.Time.UnixNano()})
 }
 
 // copyID returns Copy as managers see it.

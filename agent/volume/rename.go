@@ -22,13 +22,13 @@ import (
 
 // Rename gives the data of a pinned volume another name, and keeps other data with that name. It deletes no data, and a
 // repeated call completes an interrupted one. The managers make sure that no task runs with either volume.
+// If the data already has the name, Rename only checks and marks it.
 func (m *Manager) Rename(ctx context.Context, req *dispatchv1.RenameVolumeRequest) (*dispatchv1.RenameVolumeResponse, error) {
-	names := []string{req.GetName(), req.GetSource(), req.GetKeepAs()}
-	slices.Sort(names) // the order of the locks
 	x, _ := id.FromBytes(req.GetId())
-	if len(slices.Compact(names)) != len(names) || x.IsZero() && !req.GetPrepare() {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "rename a volume: want an id and three different names")
+	if req.GetKeepAs() == req.GetName() || req.GetKeepAs() == req.GetSource() || x.IsZero() && !req.GetPrepare() {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "rename a volume: want an id, and a third name for the former data")
 	}
+	names := slices.Compact(slices.Sorted(slices.Values([]string{req.GetName(), req.GetSource(), req.GetKeepAs()}))) // the order of the locks
 	for _, name := range names {
 		if err := volumespec.ValidateName(name); err != nil {
 			return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
@@ -49,7 +49,14 @@ func (m *Manager) Rename(ctx context.Context, req *dispatchv1.RenameVolumeReques
 // rename takes the steps of Rename that are left. x is zero if the source need not exist.
 func (m *Manager) rename(req *dispatchv1.RenameVolumeRequest, x id.ID) (kept bool, err error) {
 	name, source, keepAs := req.GetName(), req.GetSource(), req.GetKeepAs()
-	if r, err := m.read(name); err == nil && r.ID == x.String() {
+	if source == name {
+		r, err := m.readSource(name, x)
+		if err != nil || req.GetPrepare() {
+			return false, err
+		}
+		return false, m.markSource(req, r)
+	}
+	if m.hasData(name, x) && !m.hasData(source, x) { // the leftover of a move has the same id as the moved data
 		return m.hasDir(keepAs), m.publishNames()
 	}
 	occupied := m.hasDir(name)
@@ -60,13 +67,16 @@ func (m *Manager) rename(req *dispatchv1.RenameVolumeRequest, x id.ID) (kept boo
 		return occupied, err
 	}
 	r, err := m.readSource(source, x)
+	if err == nil {
+		err = m.checkRenamable(source, r)
+	}
 	switch {
 	case err != nil:
 		return false, err
 	case req.GetPrepare():
 		return occupied, syncDir(m.path(source))
 	}
-	if err := m.releaseSource(source, r); err != nil {
+	if err := errors.Join(m.releaseSource(source), m.markSource(req, r)); err != nil {
 		return false, err
 	}
 	if occupied {
@@ -77,13 +87,19 @@ func (m *Manager) rename(req *dispatchv1.RenameVolumeRequest, x id.ID) (kept boo
 	return m.hasDir(keepAs), m.renameDir(source, name)
 }
 
+// hasData reports whether the volume with the name has the data x.
+func (m *Manager) hasData(name string, x id.ID) bool {
+	r, err := m.read(name)
+	return err == nil && r.ID == x.String()
+}
+
 // hasDir reports whether the directory of a volume may exist, with a record or without one.
 func (m *Manager) hasDir(name string) bool {
 	_, err := os.Lstat(m.path(name))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// readSource returns the record of a volume that has the data x and can be renamed.
+// readSource returns the record of a volume that has the data x.
 func (m *Manager) readSource(name string, x id.ID) (record, error) {
 	r, err := m.read(name)
 	if err != nil {
@@ -96,7 +112,7 @@ func (m *Manager) readSource(name string, x id.ID) (record, error) {
 	if fault != "" {
 		return r, fmt.Errorf("volume %s has lost its data: %s", name, fault)
 	}
-	return r, cmp.Or(err, m.checkRenamable(name, r))
+	return r, err
 }
 
 // checkKeepable returns an error if the directory of a volume cannot get the name keepAs.
@@ -125,15 +141,20 @@ func (m *Manager) checkRenamable(name string, r record) error {
 	return err
 }
 
-// releaseSource ends the use of a source by its ended tasks, because a Detach during the rename would miss the volume. The new
-// value of Copy protects the data from a removal that was meant for the former volume.
-func (m *Manager) releaseSource(name string, r record) error {
+// releaseSource ends the use of a source by its ended tasks, because a Detach during the rename would miss the volume.
+func (m *Manager) releaseSource(name string) error {
 	users, err := m.users(name)
 	for _, task := range users {
 		err = errors.Join(err, m.removeUser(name, task))
 	}
-	r.Copy = r.ID
-	return errors.Join(err, m.write(name, r), m.storeState(name))
+	return err
+}
+
+// markSource writes the origin into the record r of a source. The new value of Copy protects the data from a removal that was
+// meant for the former volume.
+func (m *Manager) markSource(req *dispatchv1.RenameVolumeRequest, r record) error {
+	r.Copy, r.Origin = r.ID, cmp.Or(originOf(req.GetOrigin()), r.Origin)
+	return errors.Join(m.write(req.GetSource(), r), m.storeState(req.GetSource()))
 }
 
 // keepAs renames a volume. One without an id gets one first, so that "ctl volume prune" keeps it.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // host is the host name in each backup, because a volume can move. Tasks neither list nor delete the snapshots of other hosts.
@@ -21,6 +22,8 @@ const host = "skep"
 const (
 	// tagNumber has the position in the order of all backups. Their times cannot give it, because a clock can be wrong.
 	tagNumber = "number"
+	// tagData has VOLUME:ID, the id of the data of a volume.
+	tagData = "data"
 	// tagHighID has one of the HighIDs.
 	tagHighID = "high-id"
 	// tagSpace has VOLUME:BYTES, the disk space of the files in a volume.
@@ -77,6 +80,18 @@ func (l listing) latest() backup {
 	return l.backups[len(l.backups)-1]
 }
 
+// latestOf returns the backup that [backupspec.Latest] chooses for the data.
+func (l listing) latestOf(data backupspec.Data) backupspec.Backup {
+	return backupspec.Latest(withoutTags(l.backups), data)
+}
+
+func withoutTags(backups []backup) (plain []backupspec.Backup) {
+	for _, b := range backups {
+		plain = append(plain, b.Backup)
+	}
+	return plain
+}
+
 // With these errors, "restic snapshots" still has the exit code 0.
 var (
 	noListing = regexp.MustCompile(`^could not load snapshots`)
@@ -105,12 +120,12 @@ func backupsOf(all []snapshot, dataDir string) (backups []backup, checkNotes []s
 	incomplete, checkedAfter := map[string]bool{}, map[string]dailyCheck{}
 	for _, s := range all {
 		for _, tag := range s.Tags {
-			name, id, _ := strings.Cut(tag, "=")
+			name, other, _ := strings.Cut(tag, "=")
 			if name == tagIncomplete {
-				incomplete[id] = true
+				incomplete[other] = true
 			}
 			if name == tagAfter && s.Hostname == host && slices.Equal(s.Paths, []string{"/" + tagChecked}) {
-				checkedAfter[id], checkNotes = s.backup(dataDir).checked, append(checkNotes, s.ID)
+				checkedAfter[other], checkNotes = s.backup(dataDir).checked, append(checkNotes, s.ID)
 			}
 		}
 	}
@@ -126,7 +141,7 @@ func backupsOf(all []snapshot, dataDir string) (backups []backup, checkNotes []s
 
 // backup ignores the tags that it cannot read, because users can add their own.
 func (s snapshot) backup(dataDir string) backup {
-	b := backup{Backup: backupspec.Backup{ID: s.ID, Time: s.Time.UTC(), Size: s.Summary.Size}, space: map[string]int64{}}
+	b := backup{Backup: backupspec.Backup{ID: s.ID, Time: s.Time.UTC(), Size: s.Summary.Size, Data: backupspec.Data{}}, space: map[string]int64{}}
 	for _, p := range s.Paths {
 		if path.Dir(p) == dataDir {
 			b.Volumes = append(b.Volumes, path.Base(p))
@@ -153,6 +168,9 @@ func (s snapshot) backup(dataDir string) backup {
 			b.number = uint32(number)
 		}
 		key, digits, _ := strings.Cut(value, ":")
+		if x, err := id.Parse(digits); name == tagData && err == nil && slices.Contains(b.Volumes, key) {
+			b.Data[key] = x.String()
+		}
 		switch number, err := strconv.ParseUint(digits, 10, 56); { // sums must not overflow
 		case err != nil:
 		case name == tagSpace:
@@ -174,11 +192,14 @@ func (b backup) tags() []string {
 	for _, name := range b.Accepted {
 		tags = append(tags, tagAccepted+"="+name)
 	}
-	for _, id := range b.HighIDs {
-		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, id))
+	for _, high := range b.HighIDs {
+		tags = append(tags, fmt.Sprintf("%s=%d", tagHighID, high))
 	}
 	for _, name := range b.Volumes {
 		tags = append(tags, fmt.Sprintf("%s=%s:%d", tagSpace, name, b.space[name]))
+		if data := b.Data[name]; data != "" {
+			tags = append(tags, tagData+"="+name+":"+data)
+		}
 	}
 	if b.checked.isSet() {
 		tags = append(tags, b.checked.tag())

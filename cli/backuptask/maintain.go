@@ -17,11 +17,7 @@ const maxForgotten = 1000
 // expired returns the ids of the sorted backups that a run deletes. Only the first run of a day finds any, and each run after one
 // that has failed to delete them.
 func expired(backups []backup, keepDays int) []string {
-	var all []backupspec.Backup
-	for _, b := range backups {
-		all = append(all, b.Backup)
-	}
-	ids := backupspec.Expired(all, keepDays)
+	ids := backupspec.Expired(withoutTags(backups), keepDays)
 	return ids[max(0, len(ids)-maxForgotten):]
 }
 

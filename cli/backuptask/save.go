@@ -34,8 +34,8 @@ func (r *run) save(ctx context.Context, found listing) error {
 	if err != nil {
 		return err
 	}
-	previous := found.latest()
-	keep := backupspec.Retention{Days: r.task.KeepDays, Revision: r.options.KeepRevision}.After(previous.Backup)
+	previous, own := found.latest(), found.latestOf(next.Data)
+	keep := backupspec.Retention{Days: r.task.KeepDays, Revision: r.options.KeepRevision}.After(own)
 	next.Keep, next.KeepRevision = backupspec.FormatKeep(keep.Days), keep.Revision
 	if keep.Days != r.task.KeepDays {
 		r.progress.warn(fmt.Errorf(`the job has --keep %s, but this run uses %s, which the latest backup records; to choose one, give --keep to "ctl volume backup create"`,
@@ -44,7 +44,7 @@ func (r *run) save(ctx context.Context, found listing) error {
 	}
 	next.number = max(previous.number, previous.number+1) // a false backup can have the highest number
 	next.checked = previous.checked
-	if err := r.uploadAfter(ctx, &next, previous); err != nil {
+	if err := r.uploadAfter(ctx, &next, own); err != nil {
 		return err
 	}
 	if errors.Is(found.damage, errDamaged) {
@@ -90,8 +90,12 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		return b, err
 	}
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
+	b.Data = backupspec.Data{}
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
+		if data := r.result.Snapshot.Data[filepath.Join(r.dataDir, name)]; data != "" {
+			b.Data[name] = data
+		}
 		// A dump that its command has written into the volume would pass the comparison, so the word of the owner counts.
 		isDump := slices.Contains(r.options.Accepted, name)
 		if isDump {
@@ -125,11 +129,11 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 }
 
 // uploadAfter stores a backup. It reads only the files that have changed since the previous backup, if that is possible.
-func (r *run) uploadAfter(ctx context.Context, b *backup, previous backup) error {
+func (r *run) uploadAfter(ctx context.Context, b *backup, previous backupspec.Backup) error {
 	// Only live files can be unchanged, and they need neither a pause nor space. restic reads a copy in spite of a parent, because
 	// each file has a new ctime.
 	mayBeLive := r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
-	if mayBeLive && previous.ID != "" {
+	if mayBeLive && previous.ID != "" && previous.IsOf(b.Data) {
 		// If the previous backup has lost data, restic reports that as an error of the new one.
 		if err := r.upload(ctx, b, "--parent="+previous.ID); !errors.Is(err, errDamaged) || errors.Is(err, errNotWithdrawn) {
 			return err

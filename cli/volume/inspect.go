@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // object is a volume as inspect prints it. The fields up to Scope are Docker's. Fields are added but never
@@ -30,8 +31,23 @@ type object struct {
 	Services   []string     `json:",omitempty"`
 	Fault      string       `json:",omitempty"`
 	Backup     *backupState `json:",omitempty"`
+	// Data is the id of the data of a volume that is pinned, or has been.
+	Data         string  `json:",omitempty"`
+	RestoredFrom *origin `json:",omitempty"`
 
 	ClusterVolume *clusterObject `json:",omitempty"`
+}
+
+type origin struct {
+	Backup string
+	Time   *time.Time
+}
+
+func newOrigin(o *modelv1.VolumeOrigin) *origin {
+	if o == nil {
+		return nil
+	}
+	return &origin{Backup: o.GetBackup(), Time: formatter.Time(o.GetTime())}
 }
 
 type backupState struct {
@@ -53,7 +69,7 @@ func newObject(view *controlv1.VolumeView) object {
 	return object{
 		CreatedAt: formatter.Time(v.GetCreatedAt()), Driver: driver, Labels: v.GetLabels(), Mountpoint: v.GetPath(), Name: v.GetName(), Options: v.GetOptions(), Scope: scope,
 		Node: view.GetNodeName(), NodeID: formatter.ID(view.GetNode()), Pinned: view.GetPinned(), Services: view.GetServices(), Fault: view.GetFault(),
-		Backup: newBackupState(view.GetBackup()),
+		Backup: newBackupState(view.GetBackup()), Data: formatter.ID(v.GetId()), RestoredFrom: newOrigin(v.GetOrigin()),
 	}
 }
 
@@ -109,6 +125,8 @@ func pretty(view *controlv1.VolumeView) *formatter.Details {
 	d.Field("Name", v.GetName())
 	d.Field("Node", view.GetNodeName())
 	d.Field("Pinned", strconv.FormatBool(view.GetPinned()))
+	d.Field("Data", formatter.ShortID(v.GetId()))
+	d.Field("Restored from", formatter.VolumeOrigin(view))
 	d.Items("Services", view.GetServices())
 	d.Field("Backup", formatter.VolumeBackup(view))
 	d.Field("Backup job", view.GetBackup().GetJob())

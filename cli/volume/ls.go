@@ -20,12 +20,14 @@ var table = formatter.Table{
 		{Field: "Driver", Header: "DRIVER"}, {Field: "Name", Header: "VOLUME NAME"}, {Field: "Node", Header: "NODE"}, {Field: "Pinned", Header: "PINNED"},
 		{Field: "Services", Header: "SERVICES"}, {Field: "Size", Header: "SIZE"}, {Field: "Mountpoint", Header: "MOUNTPOINT"}, {Field: "Scope", Header: "SCOPE"},
 		{Field: "Labels", Header: "LABELS"}, {Field: "Fault", Header: "FAULT"}, {Field: "Ref", Header: "VOLUME"}, {Field: "Backup", Header: "BACKUP"},
+		{Field: "Data", Header: "DATA"}, {Field: "RestoredFrom", Header: "RESTORED FROM"},
 		{Field: "State", Header: "STATE"}, {Field: "Tasks", Header: "HELD BY"}, {Field: "Next", Header: "NEXT STEP"},
 	},
 	Default: []formatter.Cell{
-		{Text: "{{.Driver}}", DropOrder: 1}, {Text: "{{.Name}}", MinWidth: 12}, {Text: "{{.Node}}"}, {Text: "{{.Pinned}}", DropOrder: 2}, {Text: "{{.Services}}", DropOrder: 3},
+		{Text: "{{.Driver}}", DropOrder: 1}, {Text: "{{.Name}}", MinWidth: 12}, {Text: "{{.Node}}"}, {Text: "{{.Pinned}}", DropOrder: 7}, {Text: "{{.Services}}", DropOrder: 3},
 		{Text: "{{.Backup}}", DropOrder: 4},
 		{Text: "{{.State}}", OnlyWith: "State"}, {Text: "{{.Tasks}}", OnlyWith: "Tasks", MinWidth: 12}, {Text: "{{.Next}}", OnlyWith: "Next", DropOrder: 5},
+		{Text: "{{.Data}}", OnlyWith: "Data", DropOrder: 2}, {Text: "{{.RestoredFrom}}", OnlyWith: "RestoredFrom", DropOrder: 6},
 	},
 	Quiet: "Ref",
 }
@@ -87,7 +89,7 @@ func (l listing) printAll(ctx context.Context) error {
 		return !l.selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(driver, len(v.GetServices()) == 0, l.filterTexts)
 	})
 	if l.sizes && l.look.Format == "" && !l.look.Quiet {
-		l.look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}"
+		l.look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}\t{{.Data}}\t{{.RestoredFrom}}"
 	}
 	return table.Print(l.api.Streams().Out, l.look, append(rows(volumes, sameName, l.sizes), cluster...))
 }
@@ -167,6 +169,7 @@ func rows(volumes []*controlv1.VolumeView, sameName map[string]int, sizes bool) 
 			"Driver": driver, "Name": v.GetName(), "Node": view.GetNodeName(), "Pinned": "", "Services": strings.Join(view.GetServices(), ","), "Size": "N/A",
 			"Mountpoint": v.GetPath(), "Scope": scope, "Labels": strings.Join(formatter.Labels(v.GetLabels()), ","), "Fault": view.GetFault(), "Ref": v.GetName(),
 			"Backup": formatter.VolumeBackup(view), "State": "", "Tasks": "", "Next": "",
+			"Data": formatter.ShortID(v.GetId()), "RestoredFrom": formatter.VolumeOrigin(view),
 		}
 		if view.GetPinned() {
 			row["Pinned"] = "yes"

@@ -48,6 +48,6 @@ func clusterRow(v *controlv1.ClusterVolumeView) formatter.Row {
 		"Driver": settings.GetDriver(), "Name": settings.GetName(), "Ref": settings.GetName(), "Scope": clusterScope, "State": v.GetState(),
 		"Node": strings.Join(formatter.VolumeNodes(v), ","), "Tasks": strings.Join(formatter.VolumeTasks(v), ","), "Services": strings.Join(v.GetServices(), ","),
 		"Size": cmp.Or(formatter.VolumeCapacity(v), "N/A"), "Labels": strings.Join(formatter.Labels(settings.GetLabels()), ","),
-		"Fault": v.GetObstacle(), "Next": v.GetNext(), "Pinned": "", "Mountpoint": "", "Backup": "",
+		"Fault": v.GetObstacle(), "Next": v.GetNext(), "Pinned": "", "Mountpoint": "", "Backup": "", "Data": "", "RestoredFrom": "",
 	}
 }

@@ -34,7 +34,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "volume",
 		Usage:       "create, inspect and remove volumes, which keep the data of services",
-		Subcommands: []*cli.Command{backup.Command(s), create(s), detach(s), inspect(s), ls(s), move(s), prune(s), backup.RestoreCommand(s), rm(s), unpin(s), update(s)},
+		Subcommands: []*cli.Command{backup.Command(s), create(s), detach(s), inspect(s), ls(s), move(s), prune(s), backup.RestoreCommand(s), rm(s), unpin(s), update(s), use(s)},
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -55,8 +56,6 @@ func (t Task) TestsDeletion() bool {
 	return t.KeepDays != 0 && strings.HasPrefix(t.Repository, "rest:")
 }
 
-var backupID = regexp.MustCompile(`^[0-9a-f]{64}$`)
-
 // ParseTask parses the arguments of a container.
 func ParseTask(args []string) (t Task, err error) {
 	if len(args) == 0 || !slices.Contains([]Action{Init, List, Save, Restore}, Action(args[0])) {
@@ -71,7 +70,7 @@ func ParseTask(args []string) (t Task, err error) {
 	switch {
 	case flags.Parse(args[1:]) != nil || flags.NArg() > 0:
 		return t, errors.New("want only --repository, --keep and --backup after the first argument")
-	case t.Action == Restore && !backupID.MatchString(t.Backup):
+	case t.Action == Restore && !volumespec.IsBackupID(t.Backup):
 		return t, errors.New("--backup: want 64 hexadecimal digits")
 	}
 	t.KeepDays, err = ParseKeep(*keep)

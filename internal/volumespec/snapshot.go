@@ -49,4 +49,6 @@ type SnapshotReport struct {
 	HighIDs []uint32 `json:"high_ids,omitempty"`
 	// Mismatched has the targets of the mounts whose snapshots come from a command, and do not share a file with their volume.
 	Mismatched []string `json:"mismatched,omitempty"`
+	// Data has the id of the data of each volume, by the target of its mount. Version 0.3.0 does not report it.
+	Data map[string]string `json:"data,omitempty"`
 }

@@ -130,11 +130,11 @@ func (sp *servicePlanner) moving(volumes []schedule.Volume, o *outcome) string {
 	return ""
 }
 
-// renaming returns the reason if the node of one of the volumes has yet to give restored data its name, or "".
+// renaming returns the reason if the node of one of the volumes has yet to confirm a replacement, or "".
 func (sp *servicePlanner) renaming(volumes []schedule.Volume) string {
 	for _, v := range volumes {
 		if store.AwaitsRename(sp.snap.Volume(v.ID)) {
-			return fmt.Sprintf("volume %s waits for node %s to finish its restore", v.Name, sp.nodeNameOf(v.Node.Bytes()))
+			return fmt.Sprintf("volume %s waits for node %s to finish its replacement", v.Name, sp.nodeNameOf(v.Node.Bytes()))
 		}
 	}
 	return ""

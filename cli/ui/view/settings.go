@@ -81,11 +81,14 @@ func connections(s *state.Swarm, svc *state.Service) []setting {
 	return all
 }
 
-// backups returns the state of the backup of each pinned volume of a service.
+// backups returns the data and the state of the backup of each pinned volume of a service.
 func backups(svc *state.Service, volumes []*controlv1.VolumeView) (all []setting) {
 	for _, v := range volumes {
 		if v.GetPinned() && slices.Contains(v.GetServices(), svc.Name) {
 			all = append(all, setting{"Backup", formatter.Title(formatter.VolumeBackup(v)), "of " + v.GetVolume().GetName()})
+			if data := formatter.VolumeData(v); data != "" {
+				all = append(all, setting{"In use", formatter.Title(data), "as " + v.GetVolume().GetName() + " on " + v.GetNodeName()})
+			}
 		}
 	}
 	return all

@@ -63,6 +63,9 @@ func volumes(stack *state.Stack, d Details) (items []item) {
 		if v.GetPinned() {
 			place = " pinned to " + v.GetNodeName() + ", backup: " + formatter.VolumeBackup(v)
 		}
+		if data := formatter.VolumeData(v); data != "" {
+			place += ", " + data
+		}
 		items = append(items, item{
 			Name: strings.TrimPrefix(volume.GetName(), stack.Name+"_"), Kind: "Volume", Users: summary.List(users), Unused: len(v.GetServices()) == 0,
 			Note: strings.TrimSpace(summary.Bytes(uint64(max(0, volume.GetSize()))) + place),

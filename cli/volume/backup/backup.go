@@ -6,7 +6,7 @@
 // Invariants:
 //   - The key file never leaves the client. The swarm gets only the password of one repository.
 //   - The password goes only to nodes within the constraints of the scheduled job, and to the target of a restore.
-//   - The commands delete no backup, and no volume except that of a restore which they have not finished.
+//   - The commands delete no backup and no volume.
 package backup
 
 import (

@@ -39,10 +39,6 @@ func expect(t *testing.T, input, result string, err error, want string) {
 	}
 }
 
-func jobWith(name string, t *modelv1.TaskTemplate) *controlv1.ServiceView {
-	return &controlv1.ServiceView{Service: &modelv1.Service{Spec: jobSpec(name)}, Template: t}
-}
-
 func TestAKeyIsOneLongLineThatNoErrorQuotes(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("k", 32)

@@ -86,7 +86,7 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	if err != nil {
 		return p, err
 	}
-	node, err := commonNode(ctx, r.api, volumesOf(job.GetTemplate()))
+	node, data, err := commonNode(ctx, r.api, volumesOf(job.GetTemplate()))
 	if err != nil {
 		return p, err
 	}
@@ -98,7 +98,10 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	if err != nil {
 		return p, r.explainForeignLogin(ctx, err)
 	}
-	chosen, note := r.withRetention(p, found.Backups)
+	if found.Version == 0 { // the run will treat all backups as its own
+		data = nil
+	}
+	chosen, note := r.withRetention(p, backupspec.Latest(found.Backups, data))
 	if job, err = r.planJob(chosen); err != nil {
 		return p, err
 	}
@@ -108,12 +111,12 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 			return p, err
 		}
 	}
-	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), found, note)
+	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), data, found, note)
 }
 
 // confirmRun says what the first run of a job does to the backups that were found, and asks where that can be a mistake. A job asks
 // before it adds to the backups of another: in a new swarm, an empty database would become the latest backup.
-func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, found backupspec.Result, note string) error {
+func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, data backupspec.Data, found backupspec.Result, note string) error {
 	for _, name := range volumesOf(job) {
 		m := mountOf(job, name)
 		if found.Version == 0 && m.GetVolumeSnapshot().GetMethod() == volumespec.SnapshotCommand && !isAccepted(job, m) {
@@ -136,8 +139,8 @@ func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv
 	if note != "" {
 		s.Info("%s", note)
 	}
-	deletion := describeDeletion(job, found.Backups, s.Now())
-	if !isNewHere && backupspec.KeepsAtLeast(days, appliedDays(oldJob, found.Backups)) { // the job would delete these backups anyway
+	deletion := describeDeletion(job, data, found.Backups, s.Now())
+	if !isNewHere && backupspec.KeepsAtLeast(days, appliedDays(oldJob, backupspec.Latest(found.Backups, data))) { // the job would delete these backups anyway
 		deletion = ""
 	}
 	if deletion != "" {
@@ -177,31 +180,33 @@ func confirm(ctx context.Context, c *cli.Context, api *conn.Conn, question, hint
 	return iostreams.WithHint(errors.New("not confirmed: nothing has changed"), hint)
 }
 
-// commonNode returns the node to which all volumes are pinned, if it offers their data.
-func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, error) {
+// commonNode returns the node to which all volumes are pinned, and the ids of their data, if the node offers it.
+func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, backupspec.Data, error) {
+	data := backupspec.Data{}
 	var first *controlv1.VolumeView
 	for _, name := range volumes {
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: name})
 		switch v := resp.GetVolume(); {
 		case errdefs.IsFailedPrecondition(err) && isClusterVolume(ctx, api, name):
-			return nil, refuse("use the snapshots of its storage system", "volume %s is a cluster volume, and only pinned volumes have backups", name)
+			return nil, nil, refuse("use the snapshots of its storage system", "volume %s is a cluster volume, and only pinned volumes have backups", name)
 		case err != nil && !errdefs.IsInvalidArgument(err): // that means copies on several nodes
-			return nil, err
+			return nil, nil, err
 		case !v.GetPinned():
-			return nil, refuse("pin it with: ctl volume create --opt pin=true "+name, "volume %s is not pinned, so its tasks can leave the data", name)
+			return nil, nil, refuse("pin it with: ctl volume create --opt pin=true "+name, "volume %s is not pinned, so its tasks can leave the data", name)
 		case v.GetFault() != "":
-			return nil, refuse("try again when its node has the data", "volume %s: %s", name, v.GetFault())
+			return nil, nil, refuse("try again when its node has the data", "volume %s: %s", name, v.GetFault())
 		case first == nil:
 			first = v
 		case !bytes.Equal(first.GetNode(), v.GetNode()):
-			return nil, refuse(`bring them together with "ctl volume move" or "ctl volume restore", or give each node its own job`,
+			return nil, nil, refuse(`bring them together with "ctl volume move" or "ctl volume restore", or give each node its own job`,
 				"volume %s is on node %s, and %s on %s", volumes[0], first.GetNodeName(), name, v.GetNodeName())
 		}
+		data[name] = formatter.ID(resp.GetVolume().GetVolume().GetId())
 		if resp.GetVolume().GetVolume().GetOptions()["device"] != "" {
 			api.Streams().Warn(fmt.Sprintf(`volume %s is mounted with driver options, so "ctl volume restore" cannot replace it; you would restore it with --as, and copy the files`, name))
 		}
 	}
-	return first.GetNode(), nil
+	return first.GetNode(), data, nil
 }
 
 func isClusterVolume(ctx context.Context, api *conn.Conn, name string) bool {

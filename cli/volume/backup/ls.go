@@ -7,13 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -21,9 +21,13 @@ import (
 var table = formatter.Table{
 	Columns: []formatter.Column{
 		{Field: "ID", Header: "ID"}, {Field: "Time", Header: "TIME"}, {Field: "Age", Header: "AGE"}, {Field: "Size", Header: "SIZE"}, {Field: "Volumes", Header: "VOLUMES"},
+		{Field: "Data", Header: "DATA"}, {Field: "InUse", Header: "IN USE"},
 	},
-	Default: []formatter.Cell{{Text: "{{.ID}}"}, {Text: "{{.Time}}"}, {Text: "{{.Age}}", DropOrder: 2}, {Text: "{{.Size}}"}, {Text: "{{.Volumes}}", DropOrder: 1}},
-	Quiet:   "ID",
+	Default: []formatter.Cell{
+		{Text: "{{.ID}}"}, {Text: "{{.Time}}"}, {Text: "{{.Age}}", DropOrder: 2}, {Text: "{{.Size}}"}, {Text: "{{.Volumes}}", DropOrder: 1},
+		{Text: "{{.Data}}", OnlyWith: "Data"}, {Text: "{{.InUse}}", OnlyWith: "Data"},
+	},
+	Quiet: "ID",
 }
 
 func ls(s *iostreams.Streams) *cli.Command {
@@ -49,6 +53,10 @@ func ls(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			inUse, err := r.dataInUse(ctx, c.Args().Slice())
+			if err != nil {
+				return err
+			}
 			var rows []formatter.Row
 			var mismatched []string
 			for _, b := range withVolumes(found.Backups, c.Args().Slice()) {
@@ -57,7 +65,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				}
 				rows = append(rows, formatter.Row{
 					"ID": shortID(b), "Time": b.Time.UTC().Format(time.RFC3339), "Age": formatter.FormatDuration(s.Now().Sub(b.Time)),
-					"Size": formatter.Bytes(b.Size), "Volumes": strings.Join(b.Volumes, ","),
+					"Size": formatter.Bytes(b.Size), "Volumes": strings.Join(b.Volumes, ","), "Data": dataOf(b, c.Args().Slice()), "InUse": inUseText(b, inUse),
 				})
 			}
 			if n := len(mismatched); n > 0 {
@@ -72,15 +80,25 @@ func ls(s *iostreams.Streams) *cli.Command {
 // the node of the named volume. The result is nil if that node cannot run a task, as after the loss of its host.
 func (r *repository) listingNode(ctx context.Context, named string) ([]byte, error) {
 	volume := append(volumesOf(r.access), named)[0]
-	resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: volume})
-	switch {
-	case errdefs.IsNotFound(err), errdefs.IsInvalidArgument(err), errdefs.IsFailedPrecondition(err): // no pinned volume has the name
-		return nil, nil
-	case err != nil:
+	pinned, err := r.pinnedVolumes(ctx, []string{volume})
+	if err != nil || pinned[volume] == nil {
 		return nil, err
 	}
 	nodes, _, err := conn.ListNodes(ctx, r.api, nil)
-	return availableNodeOf(resp.GetVolume(), nodes), err
+	return availableNodeOf(pinned[volume], nodes), err
+}
+
+// inUseText tells whether a backup has the data in use, or that data was restored from the backup. It is empty if the backup or the swarm cannot tell.
+func inUseText(b backupspec.Backup, inUse map[string]backupspec.Pinned) string {
+	switch {
+	case len(b.Data) == 0 || len(inUse) == 0:
+		return ""
+	case isOrigin(b, inUse):
+		return "restored"
+	case b.Holds(inUse):
+		return "yes"
+	}
+	return "no"
 }
 
 // availableNodeOf returns the node to which a volume is pinned, or nil unless that node answers and accepts new tasks.
@@ -107,8 +125,7 @@ func mismatchedOf(b backupspec.Backup, volumes []string) []string {
 	return slices.DeleteFunc(slices.Clone(volumes), func(name string) bool { return !slices.Contains(b.Mismatched, name) })
 }
 
-// shortID returns the id as restic prints it.
-func shortID(b backupspec.Backup) string { return fmt.Sprintf("%.8s", b.ID) }
+func shortID(b backupspec.Backup) string { return volumespec.ShortBackupID(b.ID) }
 
 func (r *repository) timeOf(b backupspec.Backup) string {
 	return fmt.Sprintf("%s (%s)", b.Time.UTC().Format(time.RFC3339), formatter.Ago(b.Time.UnixNano(), r.api.Streams().Now().UnixNano()))

@@ -32,7 +32,7 @@ func RestoreCommand(s *iostreams.Streams) *cli.Command {
 			"Without a backup job, as in a new swarm, give --repository, --login and --key-file.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "restore on `NODE`", DefaultText: "the node of the volume"},
-			&cli.StringFlag{Name: "backup", Usage: "restore the backup with this `ID`", DefaultText: "the latest"},
+			&cli.StringFlag{Name: "backup", Usage: "restore the backup with this `ID`", DefaultText: "the latest, if it is of the data in use"},
 			&cli.StringFlag{Name: "as", Usage: "leave the volume alone, and create the new `VOLUME`"},
 			&cli.StringSliceFlag{Name: "host-is-off", Usage: "confirm that the silent `NODE` of the volume is switched off"},
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask to confirm the choice of the backup"},
@@ -76,14 +76,16 @@ type restore struct {
 	as       string
 	hostsOff []string
 	node     *modelv1.Node
-	backup   backupspec.Backup
+	// inUse is the result of dataInUse.
+	inUse  map[string]backupspec.Pinned
+	backup backupspec.Backup
 }
 
 func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.findNode(ctx, c.String("to")); err != nil {
 		return err
 	}
-	check := r.replacement(r.newDownload())
+	check := r.replacement()
 	check.DryRun = true
 	if _, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, check); err != nil {
 		return err
@@ -92,7 +94,10 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.backup, err = choose(found.Backups, r.volumes, c.String("backup")); err != nil {
+	if r.inUse, err = r.dataInUse(ctx, r.volumes); err != nil {
+		return err
+	}
+	if r.backup, err = r.choose(found.Backups, c.String("backup")); err != nil {
 		return err
 	}
 	accepted := c.Bool("accept-mismatch")
@@ -107,13 +112,13 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.confirm(ctx, c); err != nil {
 		return err
 	}
-	d, err := r.startDownload(ctx)
+	job, err := r.startDownload(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.finish(ctx, d); err != nil {
-		if service := r.jobName(); !errdefs.IsNotFound(err) { // otherwise another command has finished or removed the download
-			s.Info(`"ctl explain %s" shows the state of the restore. If you repeat the command, add --backup %s.`, service, shortID(r.backup))
+	if err := r.finish(ctx, job); err != nil {
+		if !errdefs.IsNotFound(err) { // otherwise another command has finished or removed the download
+			s.Info(`"ctl volume ls" shows which data is in use. If you repeat the command, add --backup %s.`, shortID(r.backup))
 		}
 		return err
 	}
@@ -129,7 +134,7 @@ func (r *restore) compareVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	compared, err := choose(found.Backups, r.volumes, r.backup.ID)
+	compared, err := r.choose(found.Backups, r.backup.ID)
 	if err == nil {
 		r.backup = compared
 	}
@@ -167,30 +172,26 @@ func (r *restore) checkContent(version int, accepted bool) error {
 	return refuse("choose another backup with --backup, or look at the files with --as NAME; if they are right, add --accept-mismatch", "%s", fault)
 }
 
-// passedOver returns a warning for each other backup that the operator could mean: the latest with any of the volumes, and those
-// of unfinished restores.
-func (r *restore) passedOver(backups []backupspec.Backup) (warnings []string) {
+// passedOver returns a warning if a later backup has the same data of any of the volumes.
+func (r *restore) passedOver(backups []backupspec.Backup) []string {
 	for _, b := range slices.Backward(backups) {
 		if b.ID == r.backup.ID {
 			break
 		}
-		if slices.ContainsFunc(r.volumes, func(volume string) bool { return slices.Contains(b.Volumes, volume) }) {
-			warnings = append(warnings, fmt.Sprintf("there is a newer backup: %s, of %s, with %s", shortID(b), r.timeOf(b), strings.Join(b.Volumes, ", ")))
-			break
+		hasSameData := func(volume string) bool {
+			return slices.Contains(b.Volumes, volume) && (b.Data[volume] == r.backup.Data[volume] || len(b.Data) == 0 || len(r.backup.Data) == 0)
+		}
+		if slices.ContainsFunc(r.volumes, hasSameData) {
+			return []string{fmt.Sprintf("there is a newer backup: %s, of %s, with %s", shortID(b), r.timeOf(b), strings.Join(b.Volumes, ", "))}
 		}
 	}
-	for _, job := range r.supersededJobs() {
-		volumes := strings.Join(slices.Sorted(maps.Keys(backupspec.Downloads(job.GetTemplate()))), ", ")
-		begun := shortID(backupspec.Backup{ID: backupspec.TaskOf(job.GetTemplate()).Backup})
-		warnings = append(warnings, fmt.Sprintf("this discards the unfinished restore of %s from backup %s (job %s)", volumes, begun, nameOf(job)))
-	}
-	return warnings
+	return nil
 }
 
 // confirm shows the backup, and asks unless the volume gets a new name.
 func (r *restore) confirm(ctx context.Context, c *cli.Context) error {
 	s := r.api.Streams()
-	s.Info("Backup %s is of %s, and has %s.", shortID(r.backup), r.timeOf(r.backup), formatter.Bytes(r.backup.Size))
+	s.Info("%s", r.describe(r.backup))
 	if r.as != "" {
 		return nil
 	}
@@ -272,62 +273,26 @@ func readyNode(nodes []*controlv1.NodeView, ref string) (found *modelv1.Node, er
 	return found, nil
 }
 
-// choose returns the backup with all volumes whose id begins with prefix, or for "" the latest.
-func choose(backups []backupspec.Backup, volumes []string, prefix string) (backupspec.Backup, error) {
-	found := slices.DeleteFunc(withVolumes(backups, volumes), func(b backupspec.Backup) bool { return !strings.HasPrefix(b.ID, prefix) })
-	var err error
-	switch names := strings.Join(volumes, " and "); {
-	case len(found) == 0 && prefix == "":
-		err = rpc.Errorf(errdefs.ErrNotFound, "the repository has no backup of %s", names)
-	case len(found) == 0:
-		err = rpc.Errorf(errdefs.ErrNotFound, "backup %.64s of %s not found", prefix, names)
-	case len(found) > 1 && prefix != "":
-		err = iostreams.UsageError("--backup %s: the ids of %d backups begin with it", prefix, len(found))
-	default:
-		return found[len(found)-1], nil
-	}
-	return backupspec.Backup{}, iostreams.WithHint(err, `"ctl volume backup ls `+volumes[0]+`" lists the backups`)
-}
-
 // newName returns the name that a volume of the backup gets.
 func (r *restore) newName(volume string) string { return cmp.Or(r.as, volume) }
 
-func (r *restore) replacement(d download) *controlv1.ReplaceVolumesRequest {
+func (r *restore) replacement() *controlv1.ReplaceVolumesRequest {
 	req := &controlv1.ReplaceVolumesRequest{
 		RequestId: conn.RequestID(), Sources: map[string]string{}, Node: formatter.ID(r.node.GetId()), HostsOff: r.hostsOff, OnlyNew: r.as != "",
+		Origin: volumespec.ValidOrigin(&modelv1.VolumeOrigin{Backup: r.backup.ID, Time: r.backup.Time.UnixNano()}),
 	}
-	for volume, source := range d.sources {
-		req.Sources[r.newName(volume)] = source
+	for _, volume := range r.volumes {
+		req.Sources[r.newName(volume)] = r.downloadName(volume)
 	}
 	return req
 }
 
-// finish waits for the download, and gives its volumes their names. The job stays until then, so that the next command finds them.
-func (r *restore) finish(ctx context.Context, d download) error {
-	if _, err := r.awaitRun(ctx, d.job, "restore "+strings.Join(r.volumes, ", ")); err != nil {
+// finish waits for the job, and gives its downloads their names.
+func (r *restore) finish(ctx context.Context, job string) error {
+	if _, err := r.awaitRun(ctx, job, "restore "+strings.Join(r.volumes, ", ")); err != nil {
 		return err
 	}
-	s, req := r.api.Streams(), r.replacement(d)
-	r.api.Waiting("the volumes to be replaced")
-	for awaited := ""; ; {
-		resp, err := conn.Change(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, req)
-		switch {
-		case err != nil:
-			return err
-		case resp.GetAwaited() == "":
-			r.removeJob(ctx, d.job)
-			s.Warnings(resp.GetWarnings())
-			for _, kept := range resp.GetKept() {
-				node, _, _ := strings.Cut(kept, "/")
-				s.Info("The copy that node %s had stays as %s.", node, kept)
-			}
-			return nil
-		case resp.GetAwaited() != awaited:
-			awaited = resp.GetAwaited()
-			s.Info("Waiting for %s.", awaited)
-		}
-		if err := r.api.Pause(ctx); err != nil {
-			return err
-		}
-	}
+	r.removeJob(ctx, job)
+	_, err := Replace(ctx, r.api, controlv1.ControlClient.ReplaceVolumes, r.replacement())
+	return err
 }

@@ -22,23 +22,24 @@ type retention struct {
 	note string
 }
 
-// chooseRetention returns the retention of a job whose repository has the backups. flag is the value of --keep, or nil. job is the template
-// of the job before the command, or nil. Without the flag, the result deletes no backup that its own job would have kept.
-func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, backups []backupspec.Backup) retention {
+// chooseRetention returns the retention of a job whose data has the latest backup, which can be the zero value.
+// flag is the value of --keep, or nil. job is the template of the job before the command, or nil.
+// Without the flag, the result deletes no backup that its own job would have kept.
+func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, latest backupspec.Backup) retention {
 	old := backupspec.TaskOf(job)
 	isNew := old.Repository == ""
 	switch {
 	case flag != nil:
 		return retention{days: *flag}
-	case isNew && len(backups) == 0:
+	case isNew && latest.ID == "":
 		return retention{days: defaultKeepDays}
-	case len(backups) == 0:
+	case latest.ID == "":
 		return retention{days: old.KeepDays}
 	}
-	days, err := backupspec.ParseKeep(latestOf(backups).Keep)
+	days, err := backupspec.ParseKeep(latest.Keep)
 	switch {
 	case old.Repository == location:
-		days = appliedDays(job, backups)
+		days = appliedDays(job, latest)
 	case err != nil:
 		return retention{note: "The job keeps all backups, because the latest one does not tell how long they were kept. To delete old ones, give --keep."}
 	case !isNew && backupspec.KeepsAtLeast(old.KeepDays, days):
@@ -50,36 +51,28 @@ func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, back
 	return retention{days, fmt.Sprintf("The job takes --keep %s from the latest backup.", backupspec.FormatKeep(days))}
 }
 
-// appliedDays returns the retention that the next run of a job applies to the backups of its repository.
-func appliedDays(job *modelv1.TaskTemplate, backups []backupspec.Backup) int {
+// appliedDays returns the retention that the next run of a job applies if its data has the latest backup.
+func appliedDays(job *modelv1.TaskTemplate, latest backupspec.Backup) int {
 	own := backupspec.Retention{Days: backupspec.TaskOf(job).KeepDays, Revision: backupspec.OptionsOf(job).KeepRevision}
-	return own.After(latestOf(backups)).Days
+	return own.After(latest).Days
 }
 
-// latestOf returns the latest backup, or the zero value.
-func latestOf(backups []backupspec.Backup) backupspec.Backup {
-	if len(backups) == 0 {
-		return backupspec.Backup{}
-	}
-	return backups[len(backups)-1]
-}
-
-// withRetention returns p with what the backups in the repository mean for the retention of the job, and a note for the user, or "".
-func (r *repository) withRetention(p policy, backups []backupspec.Backup) (chosen policy, note string) {
+// withRetention returns p with what the latest backup means for the retention of the job, and a note for the user, or "".
+func (r *repository) withRetention(p policy, latest backupspec.Backup) (chosen policy, note string) {
 	job := r.scheduledJob().GetTemplate()
-	keep := chooseRetention(p.keepDays, job, r.location, backups)
+	keep := chooseRetention(p.keepDays, job, r.location, latest)
 	if p.keepDays != nil {
-		p.keepRevision = max(backupspec.OptionsOf(job).KeepRevision, latestOf(backups).KeepRevision) + 1
+		p.keepRevision = max(backupspec.OptionsOf(job).KeepRevision, latest.KeepRevision) + 1
 	} else if job == nil || keep.days != backupspec.TaskOf(job).KeepDays {
 		p.keepDays = &keep.days
 	}
 	return p, keep.note
 }
 
-// describeDeletion says which backups the next run of a job deletes, or returns "".
-func describeDeletion(job *modelv1.TaskTemplate, backups []backupspec.Backup, now time.Time) string {
+// describeDeletion says which backups the next run of a job with the data deletes, or returns "".
+func describeDeletion(job *modelv1.TaskTemplate, data backupspec.Data, backups []backupspec.Backup, now time.Time) string {
 	days := backupspec.TaskOf(job).KeepDays
-	next := backupspec.Backup{Time: now, Volumes: slices.Sorted(maps.Keys(sourcesOf(job)))}
+	next := backupspec.Backup{Time: now, Data: data, Volumes: slices.Sorted(maps.Keys(sourcesOf(job)))}
 	expired := backupspec.Expired(append(slices.Clone(backups), next), days)
 	if len(expired) == 0 {
 		return ""

@@ -101,7 +101,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 		case store.KindConfig:
 			eb.file(TypeConfig, x, before.File(x), after.File(x))
 		case store.KindVolume:
-			eb.volume(x, before.Volume(x), after.Volume(x))
+			eb.volume(before.Volume(x), after.Volume(x))
 		case store.KindClusterVolume:
 			eb.clusterVolume(x, before.ClusterVolume(x), after.ClusterVolume(x))
 		case store.KindTeam:

@@ -49,7 +49,6 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.update(svc, tasks)
 	e.job(svc)
 	e.awaitedVolume(svc, tasks)
-	e.unfinishedRestores(svc)
 	e.unpinnedVolumes(svc)
 	e.completedDespiteFaults(tasks)
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
@@ -60,7 +59,6 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
-	e.outdatedBackups(svc)
 	e.outdatedFiles(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)

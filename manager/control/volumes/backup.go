@@ -41,9 +41,8 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
 			if slices.Contains(wrong, name) {
 				b.Overdue = true
-			} else if saved[name] {
-				b.Age = new(max(0, snap.Now().UnixNano()-run.GetStartedAt()))
-				b.Overdue = b.GetOverdue() || isPinnedSince(whole.VolumeByName(name), run)
+			} else if at := savedAt(whole.VolumeByName(name), run, saved[name]); at != 0 {
+				b.Age = new(max(0, snap.Now().UnixNano()-at))
 			}
 			if snap.InScope(name) {
 				found[name] = newerBackup(found[name], b)
@@ -54,17 +53,13 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	return all
 }
 
-// PinnedSinceBackup returns the volumes of a job that are newer than its last backup, sorted. It omits those for which the job waits.
-func PinnedSinceBackup(snap *store.Snapshot, job *modelv1.Service) []string {
-	names, run := slices.Sorted(maps.Keys(snapshotsOf(snap, job, job.GetTarget()))), servicemode.LastCompleted(job)
-	return slices.DeleteFunc(names, func(name string) bool {
-		return snap.UnpinnedAt(name) != 0 || !isPinnedSince(snap.VolumeByName(name), run)
-	})
-}
-
-// isPinnedSince reports whether v was pinned or restored after the start of a run, which can then have saved other data. Both can be nil.
-func isPinnedSince(v *modelv1.Volume, run *modelv1.JobRun) bool {
-	return run != nil && run.GetStartedAt() < v.GetMeta().GetCreatedAt()
+// savedAt returns the time of the last backup that is known to have the data of v, or 0. hasName is true if the last completed run has
+// saved a volume with that name. That volume was other data if the run is older than the pin. v and run can be nil.
+func savedAt(v *modelv1.Volume, run *modelv1.JobRun, hasName bool) int64 {
+	if hasName && run.GetStartedAt() >= v.GetMeta().GetCreatedAt() {
+		return run.GetStartedAt()
+	}
+	return v.GetOrigin().GetTime()
 }
 
 // snapshotsOf returns the names of the volumes of which a revision mounts snapshots in the first slots.

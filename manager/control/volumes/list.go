@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
@@ -153,17 +155,22 @@ func nodeVolumes(snap *store.Snapshot, n *modelv1.Node, answer []*modelv1.NodeVo
 	return views
 }
 
-// missingVolume returns a pinned volume that its node does not offer. n is nil if the node was removed.
-func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *controlv1.VolumeView {
-	view := &controlv1.VolumeView{
-		Volume: &modelv1.NodeVolume{Name: v.GetName(), Id: v.GetId(), Labels: v.GetLabels(), CreatedAt: v.GetMeta().GetCreatedAt()},
+// recordedVolume returns what the managers know of a pinned volume.
+func recordedVolume(snap *store.Snapshot, v *modelv1.Volume) *controlv1.VolumeView {
+	return &controlv1.VolumeView{
+		Volume: &modelv1.NodeVolume{Name: v.GetName(), Id: v.GetId(), Labels: v.GetLabels(), CreatedAt: v.GetMeta().GetCreatedAt(), Origin: v.GetOrigin()},
 		Node:   v.GetNode(), NodeName: volumeNode(snap, v), Pinned: true,
 	}
+}
+
+// missingVolume returns a pinned volume that its node does not offer. n is nil if the node was removed.
+func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *controlv1.VolumeView {
+	view := recordedVolume(snap, v)
 	switch {
 	case n == nil:
 		view.Fault = "its node was removed from the swarm"
 	case store.AwaitsRename(v):
-		view.Fault = "node " + display.NodeName(n) + " has not finished its restore"
+		view.Fault = "node " + display.NodeName(n) + " has not finished its replacement"
 	case v.GetUsed() && !v.GetRemoving():
 		view.Fault = missingOn(n)
 	}
@@ -189,6 +196,9 @@ func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *c
 	if view.Pinned && pinned.GetReplacement() != nil { // the node has the labels of the source
 		v.Labels = pinned.GetLabels()
 	}
+	if view.Pinned { // version 0.3 does not write the origin beside the data
+		v.Origin = cmp.Or(pinned.GetOrigin(), v.GetOrigin())
+	}
 	return view
 }
 
@@ -205,5 +215,6 @@ func sanitizeVolume(v *modelv1.NodeVolume) *modelv1.NodeVolume {
 	return &modelv1.NodeVolume{
 		Name: line(v.GetName()), Id: v.GetId(), CreatedAt: v.GetCreatedAt(), Labels: lines(v.GetLabels()), Options: lines(v.GetOptions()),
 		Path: line(v.GetPath()), Anonymous: v.GetAnonymous(), Size: v.GetSize(), Tasks: v.GetTasks(), Copy: v.GetCopy(), Unused: v.GetUnused(),
+		Origin: volumespec.ValidOrigin(v.GetOrigin()),
 	}
 }

@@ -8,11 +8,15 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -23,41 +27,58 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A restore ends with these steps. A repeated request continues after each of them.
+// A restore ends with these steps, and the choice of a copy consists of them. A repeated request continues after each of them.
 //
 //  1. The leader checks that no task uses the volumes.
 //  2. The node checks that it can rename them, and writes the sources to its disk.
 //  3. One entry gives each name the id and the node of its source. No task gets the volumes yet.
 //  4. The node renames its directories, and another entry records that. Without a caller, KeepVolumes does this.
 
-// A replacement is one request of ReplaceVolumes.
+// A replacement is one request of ReplaceVolumes or UseVolume.
 type replacement struct {
 	*Server
-	msg  *controlv1.ReplaceVolumesRequest
-	node *modelv1.Node
+	wording
+	// msg describes the work, and called is the request that the caller has sent.
+	msg    *controlv1.ReplaceVolumesRequest
+	called request.Message
+	node   *modelv1.Node
 	// names are those that the sources get, sorted.
 	names []string
 	// off has the nodes that the caller has switched off.
 	off map[id.ID]bool
+	// isChoice is true for UseVolume, whose only source need not be pinned. chosen is that source, or nil if the node lacks it.
+	isChoice bool
+	chosen   *modelv1.NodeVolume
 }
 
 // ReplaceVolumes gives pinned volumes the names of others, whose data stays.
 func (s *Server) ReplaceVolumes(ctx context.Context, msg *controlv1.ReplaceVolumesRequest) (*controlv1.ReplaceVolumesResponse, error) {
-	r, err := s.newReplacement(ctx, s.snapshot(), msg)
-	if err != nil {
+	snap := s.snapshot()
+	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
+		return nil, request.RefuseLevel("the restore of a volume needs", featurelevel.Fifth, has)
+	}
+	if msg.GetOrigin() != nil && volumespec.ValidOrigin(msg.GetOrigin()) == nil {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: want 64 hexadecimal digits as the id of the backup")
+	}
+	r := &replacement{Server: s, wording: ofRestore, msg: msg, called: msg}
+	if err := r.resolve(ctx, snap); err != nil {
 		return nil, err
 	}
-	kept, err := r.run(ctx)
+	return r.answer(r.run(ctx))
+}
+
+// answer returns the response for the result of a step. An error that ends without an operator makes the caller wait.
+func (r *replacement) answer(kept []string, err error) (*controlv1.ReplaceVolumesResponse, error) {
 	if awaited, waits := errors.AsType[stoppingTaskError](err); waits {
 		return &controlv1.ReplaceVolumesResponse{Awaited: awaited.Error()}, nil
 	}
-	if _, silent := errors.AsType[silentNode](err); silent && !msg.GetDryRun() && !lookup.IsDown(r.node) {
+	if _, silent := errors.AsType[silentNode](err); silent && !r.msg.GetDryRun() && !lookup.IsDown(r.node) {
 		return &controlv1.ReplaceVolumesResponse{Awaited: fmt.Sprintf("an answer (%v)", err)}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &controlv1.ReplaceVolumesResponse{Kept: kept, Warnings: r.warnings(s.snapshot())}, nil
+	return &controlv1.ReplaceVolumesResponse{Kept: kept, Warnings: r.warnings(r.snapshot())}, nil
 }
 
 // run takes the steps that are left, and returns the volumes with the former data.
@@ -74,12 +95,21 @@ func (r *replacement) run(ctx context.Context) (kept []string, err error) {
 // isRecorded reports whether an earlier request has given the name to its source.
 func (r *replacement) isRecorded(snap *store.Snapshot, name string) bool {
 	v, source := snap.VolumeByName(name), r.msg.GetSources()[name]
-	return v.GetReplacement().GetSource() == source && bytes.Equal(v.GetNode(), r.node.GetId()) && snap.VolumeByName(source) == nil
+	switch {
+	case v.GetReplacement().GetSource() != source || !bytes.Equal(v.GetNode(), r.node.GetId()):
+		return false
+	case r.isChoice: // a later copy can have the name that the source had
+		return r.chosen == nil && source != name || store.AwaitsRename(v) && bytes.Equal(v.GetId(), r.chosen.GetId())
+	}
+	return snap.VolumeByName(source) == nil
 }
 
 // begin takes the steps 1 to 3 for some names. A dry run ends before the entry.
 func (r *replacement) begin(ctx context.Context, snap *store.Snapshot, names []string) (kept []string, err error) {
 	if err := cmp.Or(r.checkNew(ctx, snap, names), r.check(snap, names)); err != nil {
+		return nil, err
+	}
+	if err := r.identifyChosen(ctx); err != nil {
 		return nil, err
 	}
 	var planned []*modelv1.Volume
@@ -95,7 +125,7 @@ func (r *replacement) begin(ctx context.Context, snap *store.Snapshot, names []s
 		return kept, nil
 	}
 	first := func(*store.Snapshot) (id.ID, error) { return idOf(planned[0].GetId()), nil }
-	_, err = request.Change(ctx, r.cfg.DB, r.msg, first, func(tx *store.Tx, _ id.ID) error {
+	_, err = request.Change(ctx, r.cfg.DB, r.called, first, func(tx *store.Tx, _ id.ID) error {
 		err := r.check(tx.Snapshot, names)
 		for _, v := range planned {
 			if err == nil {
@@ -111,9 +141,14 @@ func (r *replacement) begin(ctx context.Context, snap *store.Snapshot, names []s
 func (r *replacement) plan(snap *store.Snapshot, name string) *modelv1.Volume {
 	sourceName := r.msg.GetSources()[name]
 	old, source := snap.VolumeByName(name), snap.VolumeByName(sourceName)
+	if r.isChoice {
+		known := snap.Volume(idOf(r.chosen.GetId()))
+		source = &modelv1.Volume{Id: r.chosen.GetId(), Labels: r.chosen.GetLabels(), Origin: cmp.Or(r.chosen.GetOrigin(), known.GetOrigin())}
+	}
 	v := &modelv1.Volume{
 		Name: name, Labels: cmp.Or(old, source).GetLabels(), Node: r.node.GetId(), Used: true, Moved: true, Confirmed: true,
-		Replacement: &modelv1.VolumeReplacement{Source: sourceName, KeepAs: keptName(snap, name), FormerNode: old.GetNode()},
+		Origin:      storedOrigin(snap, cmp.Or(r.msg.GetOrigin(), source.GetOrigin())),
+		Replacement: &modelv1.VolumeReplacement{Source: sourceName, KeepAs: r.keptName(snap, name), FormerNode: old.GetNode(), Chosen: r.isChoice},
 	}
 	if !r.msg.GetDryRun() {
 		v.Id = source.GetId()
@@ -121,23 +156,39 @@ func (r *replacement) plan(snap *store.Snapshot, name string) *modelv1.Volume {
 	return v
 }
 
-// keptName returns the name for the former data of a volume. It belongs to the same team.
-func keptName(snap *store.Snapshot, name string) string {
-	suffix := "before-" + snap.Now().UTC().Format("20060102-150405")
-	if snap.TeamOf(name+"-"+suffix) != snap.TeamOf(name) { // the volume has the very name of a team or stack
-		return name + "_" + suffix
+// storedOrigin returns what a record may store of an origin, which can be nil.
+func storedOrigin(snap *store.Snapshot, o *modelv1.VolumeOrigin) *modelv1.VolumeOrigin {
+	if snap.FeatureLevel() < featurelevel.Sixth {
+		return nil
 	}
-	return name + "-" + suffix
+	return volumespec.ValidOrigin(o)
 }
 
-// recordReplacement writes v in place of its source and of the volume with its name.
-func recordReplacement(tx *store.Tx, v *modelv1.Volume) error {
-	source := tx.VolumeByName(v.GetReplacement().GetSource())
-	if !bytes.Equal(source.GetId(), v.GetId()) {
-		return refuseReplacement(v.GetName(), "repeat the command", "volume %s has changed in the meantime", source.GetName())
+// keptName returns the name for the former data of a volume. It belongs to the same team. If a replacement in the same second has
+// taken that name, it has a later time.
+func (r *replacement) keptName(snap *store.Snapshot, name string) string {
+	for at := snap.Now(); ; at = at.Add(time.Second) {
+		kept := volumespec.KeptName(name, "-", at)
+		if snap.TeamOf(kept) != snap.TeamOf(name) { // the volume has the very name of a team or stack
+			kept = volumespec.KeptName(name, "_", at)
+		}
+		isTaken := kept == snap.VolumeByName(name).GetReplacement().GetKeepAs() || r.node.GetDescription().GetVolumes()[kept] != nil
+		if !isTaken && kept != r.msg.GetSources()[name] {
+			return kept
+		}
 	}
-	err := cmp.Or(deleteUnused(tx, tx.VolumeByName(v.GetName())), deleteUnused(tx, source), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v))
-	if err != nil {
+}
+
+// recordReplacement writes v in place of the volume with its name, and of the record of its source.
+func recordReplacement(tx *store.Tx, v *modelv1.Volume) error {
+	source := v.GetReplacement().GetSource()
+	if !v.GetReplacement().GetChosen() && !bytes.Equal(tx.VolumeByName(source).GetId(), v.GetId()) {
+		return ofRestore.refuse(v.GetName(), "repeat the command", "volume %s has changed in the meantime", source)
+	}
+	if err := deleteUnused(tx, tx.VolumeByName(v.GetName())); err != nil {
+		return err
+	}
+	if err := cmp.Or(deleteUnused(tx, tx.Volume(idOf(v.GetId()))), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v)); err != nil {
 		return err
 	}
 	return teams.Admit(tx, "volume", v.GetName())
@@ -165,7 +216,7 @@ func (r *replacement) finish(ctx context.Context) (kept []string, err error) {
 		v, keeps := snap.VolumeByName(name), false
 		switch {
 		case v.GetReplacement().GetSource() != r.msg.GetSources()[name]:
-			return nil, refuseReplacement(name, "see: ctl volume ls", "another command has changed it in the meantime")
+			return nil, r.refuse(name, "see: ctl volume ls", "another command has changed it in the meantime")
 		case store.AwaitsRename(v) && !r.msg.GetDryRun():
 			if keeps, err = r.rename(ctx, v); err != nil {
 				return nil, err
@@ -198,14 +249,19 @@ func (s *Server) askRename(ctx context.Context, v *modelv1.Volume, prepare bool)
 	ctx, stop := context.WithTimeout(ctx, moveCallTimeout)
 	defer stop()
 	names, resp := v.GetReplacement(), &dispatchv1.RenameVolumeResponse{}
-	req := &dispatchv1.RenameVolumeRequest{Id: v.GetId(), Name: v.GetName(), Source: names.GetSource(), KeepAs: names.GetKeepAs(), Prepare: prepare}
+	req := &dispatchv1.RenameVolumeRequest{
+		Id: v.GetId(), Name: v.GetName(), Source: names.GetSource(), KeepAs: names.GetKeepAs(), Prepare: prepare, Origin: v.GetOrigin(),
+	}
 	switch err = s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME, req, resp); {
 	case errdefs.IsAborted(err):
-		hint := "fix that on the node; the managers then finish the restore"
-		if prepare {
-			hint = "try again; if the cause stays, fix it, or restore to another node or with --as NAME"
+		words, hint := ofRestore, "fix that on the node; the managers then continue"
+		if names.GetChosen() {
+			words = ofChoice
 		}
-		err = refuseReplacement(v.GetName(), hint, "node %s: %v", volumeNode(s.snapshot(), v), err)
+		if prepare {
+			hint = "try again; if the cause stays, fix it, or " + words.elsewhere
+		}
+		err = words.refuse(v.GetName(), hint, "node %s: %v", volumeNode(s.snapshot(), v), err)
 	case errdefs.IsFailedPrecondition(err):
 		err = silentNode{err}
 	}

@@ -19,10 +19,8 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,27 +28,42 @@ import (
 // maxReplaced limits the volumes and the hosts in a request of ReplaceVolumes. One with more is refused.
 const maxReplaced = 100
 
-func refuseReplacement(name, hint, format string, args ...any) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "restore volume %s: %s", name, fmt.Sprintf(format, args...)), hint)
+// A wording has the texts in which the refusals of a restore differ from those of the choice of a copy.
+type wording struct {
+	// operation begins each error. The others are parts of hints.
+	operation, beforeScaling, underOtherName, elsewhere string
 }
 
-// newReplacement validates a request and finds its nodes.
-func (s *Server) newReplacement(ctx context.Context, snap *store.Snapshot, msg *controlv1.ReplaceVolumesRequest) (r *replacement, err error) {
-	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
-		return nil, request.RefuseLevel("the restore of a volume needs", featurelevel.Fifth, has)
+var (
+	ofRestore = wording{
+		operation:      "restore volume",
+		beforeScaling:  "unless its host has just failed, its data is not lost; to go back to the backup anyway, first run",
+		underOtherName: "restore it with --as NAME",
+		elsewhere:      "restore to another node or with --as NAME",
 	}
-	if n := len(msg.GetSources()); n == 0 || max(n, len(msg.GetHostsOff())) > maxReplaced {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: want 1 to %d volumes, and at most as many hosts that are off", maxReplaced)
+	ofChoice = wording{
+		operation: "choose the copy of volume", beforeScaling: "first run", underOtherName: "use the copy under another name", elsewhere: "choose another copy",
 	}
-	r = &replacement{Server: s, msg: msg, names: slices.Sorted(maps.Keys(msg.GetSources()))}
-	if err := cmp.Or(s.checkVolumes(snap), r.checkNames(snap)); err != nil {
-		return nil, err
+)
+
+func (w wording) refuse(name, hint, format string, args ...any) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s: %s", w.operation, name, fmt.Sprintf(format, args...)), hint)
+}
+
+// resolve validates the request, and finds its nodes.
+func (r *replacement) resolve(ctx context.Context, snap *store.Snapshot) (err error) {
+	if n := len(r.msg.GetSources()); n == 0 || max(n, len(r.msg.GetHostsOff())) > maxReplaced {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "want 1 to %d volumes, and at most as many hosts that are off", maxReplaced)
 	}
-	if r.node, err = lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode()); err != nil {
-		return nil, err
+	r.names = slices.Sorted(maps.Keys(r.msg.GetSources()))
+	if err := cmp.Or(r.checkVolumes(snap), r.checkNames(snap)); err != nil {
+		return err
 	}
-	r.off, err = s.findHosts(ctx, snap, msg.GetHostsOff())
-	return r, err
+	if r.node, err = lookup.LiveNode(ctx, snap, r.cfg.Self, r.msg.GetNode()); err != nil {
+		return err
+	}
+	r.off, err = r.findHosts(ctx, snap, r.msg.GetHostsOff())
+	return err
 }
 
 // findHosts returns the nodes to which refs refer. A name means all its nodes, because a new host can have that of a lost one.
@@ -79,8 +92,12 @@ func (r *replacement) checkNames(snap *store.Snapshot) error {
 	seen := make(map[string]bool)
 	for _, name := range r.names {
 		source := r.msg.GetSources()[name]
-		for _, one := range []string{name, source, keptName(snap, name)} {
-			if err := checkNotCluster(snap, "restore", one, "restore the backup under another name, and copy its files in a job"); err != nil {
+		all := []string{name, source, r.keptName(snap, name)}
+		if r.isChoice {
+			all = slices.Compact(all)
+		}
+		for _, one := range all {
+			if err := checkNotCluster(snap, "replace", one, r.underOtherName+", and copy its files in a job"); err != nil {
 				return err
 			}
 			switch err := volumespec.ValidateName(one); {
@@ -94,7 +111,7 @@ func (r *replacement) checkNames(snap *store.Snapshot) error {
 			seen[one] = true
 		}
 		if snap.IsForTeams() && snap.TeamOf(source) != snap.TeamOf(name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "restore volume %s: volume %s belongs to another team", name, source), "choose a name of the same team")
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: volume %s belongs to another team", r.operation, name, source), "choose a name of the same team")
 		}
 	}
 	return nil
@@ -118,7 +135,7 @@ func refuseExisting(name, node string) error {
 // check returns an error if the sources cannot get these names now.
 func (r *replacement) check(snap *store.Snapshot, names []string) error {
 	if lookup.IsDown(r.node) {
-		return refuseReplacement(names[0], "choose a ready node with --to NODE", "node %s is down", display.NodeName(r.node))
+		return r.refuse(names[0], r.elsewhere, "node %s is down", display.NodeName(r.node))
 	}
 	for _, name := range names {
 		if err := cmp.Or(checkTeamNode(snap, name, r.node), r.checkReplaced(snap, name), r.checkSource(snap, name)); err != nil {
@@ -138,9 +155,9 @@ func (r *replacement) checkReplaced(snap *store.Snapshot, name string) error {
 		return refuseMoving(snap, v)
 	case !bytes.Equal(v.GetNode(), r.node.GetId()): // an unfinished request to that node cannot reach the new data
 	case v.GetRemoving():
-		return refuseReplacement(name, "try again in a minute", "it is being removed")
+		return r.refuse(name, "try again in a minute", "it is being removed")
 	case store.AwaitsRename(v):
-		return refuseReplacement(name, "try again in a minute, or give that one up: ctl volume unpin "+name, "an earlier restore has not finished")
+		return r.refuse(name, "try again in a minute, or give that one up: ctl volume unpin "+name, "its node has not finished an earlier replacement")
 	}
 	return nil
 }
@@ -150,14 +167,16 @@ func (r *replacement) checkSource(snap *store.Snapshot, name string) error {
 	source := r.msg.GetSources()[name]
 	switch v := snap.VolumeByName(source); {
 	case r.msg.GetDryRun():
+	case r.isChoice:
+		return r.checkChosen(snap, name)
 	case v == nil:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", source), `"ctl volume ls" lists them`)
 	case !bytes.Equal(v.GetNode(), r.node.GetId()):
-		return refuseReplacement(name, "use --to "+display.NodeRefOf(snap, idOf(v.GetNode())), "volume %s is on node %s", source, volumeNode(snap, v))
+		return r.refuse(name, "use --to "+display.NodeRefOf(snap, idOf(v.GetNode())), "volume %s is on node %s", source, volumeNode(snap, v))
 	case store.IsMoving(v, snap.Now()):
 		return refuseMoving(snap, v)
 	case !v.GetUsed(), v.GetRemoving(), store.AwaitsRename(v):
-		return refuseReplacement(name, "see: ctl volume inspect "+source, "volume %s has no data yet, or is being removed", source)
+		return r.refuse(name, "see: ctl volume inspect "+source, "volume %s has no data yet, or is being removed", source)
 	}
 	return nil
 }
@@ -172,7 +191,7 @@ func (r *replacement) warnings(snap *store.Snapshot) (warnings []string) {
 					service, display.NodeName(r.node), c, constraintRemoval(snap, service, c)))
 			}
 			if lookup.SlotCount(svc) == 0 {
-				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it after the restore with: ctl service scale %[1]s=REPLICAS", service))
+				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it afterwards with: ctl service scale %[1]s=REPLICAS", service))
 			}
 		}
 	}
@@ -207,11 +226,11 @@ func mountsInAnySlot(snap *store.Snapshot, svc *modelv1.Service, name string) (m
 	return mounts
 }
 
-// checkNotReplaced returns an error if a restore has separated the data x from the name under which a request has found it.
+// checkNotReplaced returns an error if a replacement has separated the data x from the name under which a request has found it.
 func checkNotReplaced(snap *store.Snapshot, x id.ID, name string) error {
 	data, named := snap.Volume(x), snap.VolumeByName(name)
 	if data == named || cmp.Or(data, named).GetReplacement() == nil {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a restore has changed volume %s in the meantime", name), "see: ctl volume ls")
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "another command has replaced volume %s in the meantime", name), "see: ctl volume ls")
 }

@@ -40,6 +40,10 @@ func (r *replacement) checkUsers(snap *store.Snapshot, names []string) (awaited 
 	if r.msg.GetDryRun() {
 		return nil
 	}
+	// Only the node knows the tasks of a volume whose name depends on the task.
+	if awaited == nil && slices.ContainsFunc(r.chosen.GetTasks(), func(task []byte) bool { return isLive(snap.Whole(), task) }) {
+		return r.refuse(names[0], "stop the service that \"ctl volume ls\" shows for it", "volume %s is in use by a task", r.chosen.GetName())
+	}
 	return awaited
 }
 
@@ -70,15 +74,15 @@ func (r *replacement) checkUser(snap *store.Snapshot, t *store.Task, name string
 	case hidden && ends:
 		return stoppingTaskError("a task outside of the team to end")
 	case hidden:
-		return refuseReplacement(name, "ask an admin to stop it", "a service outside of the team uses it")
+		return r.refuse(name, "ask an admin to stop it", "a service outside of the team uses it")
 	case ends:
 		return awaitTask(snap, t)
 	case t.Slot == 0:
-		return refuseReplacement(name, "choose another node with --to NODE", "the global service %s uses it on node %s",
+		return r.refuse(name, r.elsewhere, "the global service %s uses it on node %s",
 			snap.Service(t.Service).GetSpec().GetName(), display.NodeName(r.node))
 	}
 	service := snap.Service(t.Service).GetSpec().GetName()
-	return refuseReplacement(name, "unless its host has just failed, its data is not lost; to go back to the backup anyway, first run: ctl service scale "+service+"=0",
+	return r.refuse(name, r.beforeScaling+": ctl service scale "+service+"=0",
 		"it is in use by task %s of service %s on node %s, which is ready", t.ID.Short(), service, display.NodeName(snap.Node(t.Node)))
 }
 
@@ -87,7 +91,7 @@ func (r *replacement) checkSilentUser(snap *store.Snapshot, t *store.Task, name 
 	mayWrite := !m.GetReadOnly() && !t.Held() && !snap.Service(t.Service).GetSpec().GetExclusive()
 	switch n := snap.Node(t.Node); {
 	case mayWrite && !r.isOff(snap, n):
-		return refuseSilent(name, n)
+		return r.refuseSilent(name, n)
 	case t.HoldsReplica() && !lookup.IsDown(n): // the node could return, and the task continue with the former data
 		return stoppingTaskError("node " + display.NodeName(n) + " to answer or to count as down")
 	}
@@ -101,12 +105,12 @@ func (r *replacement) checkServices(snap *store.Snapshot, name string) error {
 	unreported := n != nil && snap.AwaitsVolumes(n) && !r.isOff(snap, n)
 	for svc, m := range mountsOf(snap.Whole(), name) {
 		switch {
-		case len(volumespec.DriverOptions(m)) > 0:
-			return refuseReplacement(name, "restore it with --as NAME, and copy the files", "a service mounts it with the options of another file system")
+		case len(volumespec.DriverOptions(m)) > 0 && r.msg.GetSources()[name] != name:
+			return r.refuse(name, r.underOtherName+", and copy the files", "a service mounts it with the options of another file system")
 		case keepsOwnVolume(snap.Whole(), svc, name):
-			return refuseOwnVolume(snap, name, svc)
+			return r.refuseOwnVolume(snap, name, svc)
 		case unreported && !m.GetReadOnly() && !svc.GetSpec().GetExclusive():
-			return refuseSilent(name, n)
+			return r.refuseSilent(name, n)
 		}
 	}
 	return nil
@@ -118,13 +122,13 @@ func keepsOwnVolume(snap *store.Snapshot, svc *modelv1.Service, name string) boo
 	return v != nil && reconcile.NewFollower(snap, svc).HasOwnVolume(v) && !needsPinned(snap, svc, name)
 }
 
-func refuseOwnVolume(snap *store.Snapshot, name string, svc *modelv1.Service) error {
+func (w wording) refuseOwnVolume(snap *store.Snapshot, name string, svc *modelv1.Service) error {
 	user := "a service outside of the team"
 	if snap.Service(idOf(svc.GetId())) != nil {
 		user = "service " + svc.GetSpec().GetName()
 	}
-	return refuseReplacement(name, "restore it with --as NAME, or give that service a volume with another name",
-		"%s has its own data with this name on another node, and would get the restored data instead", user)
+	return w.refuse(name, w.underOtherName+", or give that service a volume with another name",
+		"%s has its own data with this name on another node, and would get the new data instead", user)
 }
 
 // isSilent reports whether the managers cannot know what n runs. It is true for nil.
@@ -137,7 +141,7 @@ func (r *replacement) isOff(snap *store.Snapshot, n *modelv1.Node) bool {
 	return r.off[idOf(n.GetId())] || hasLeft(n) && !snap.AwaitsVolumes(n)
 }
 
-func refuseSilent(name string, n *modelv1.Node) error {
-	return refuseReplacement(name, "switch the host off, then repeat the command with --host-is-off "+display.NodeRef(n),
+func (w wording) refuseSilent(name string, n *modelv1.Node) error {
+	return w.refuse(name, "switch the host off, then repeat the command with --host-is-off "+display.NodeRef(n),
 		"node %s does not answer, and may still run a task that writes to the former data", display.NodeName(n))
 }

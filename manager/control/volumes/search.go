@@ -331,7 +331,7 @@ func pinToData(tx *store.Tx, found []*controlv1.VolumeView) (pinned []*modelv1.V
 		if tx.VolumeByName(data.GetName()) != nil { // another request was faster
 			continue
 		}
-		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true}
+		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true, Origin: storedOrigin(tx.Snapshot, data.GetOrigin())}
 		if len(v.GetId()) == 0 {
 			v.Id, v.Used = id.New().Bytes(), false
 		}

@@ -53,7 +53,7 @@ func (s *Server) findUnused(ctx context.Context, ref string) (*store.Snapshot, *
 		switch first = cmp.Or(first, v); {
 		case v.GetFault() != "":
 			return nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", v.GetVolume().GetName(), v.GetFault()), faultHint(snap, v))
-		case !isSameCopy(first, v):
+		case awaitsName(snap, v), !isSameCopy(first, v):
 			return nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s was not deleted: another command has changed it in the meantime", ref), "see: ctl volume ls")
 		}
 		err = checkUnused(snap, ref, v)
@@ -61,6 +61,12 @@ func (s *Server) findUnused(ctx context.Context, ref string) (*store.Snapshot, *
 			return snap, v, err
 		}
 	}
+}
+
+// awaitsName reports whether v is the source of a replacement that its node has not finished. It is the data in use already.
+func awaitsName(snap *store.Snapshot, v *controlv1.VolumeView) bool {
+	pinned := snap.Volume(idOf(v.GetVolume().GetId()))
+	return store.AwaitsRename(pinned) && bytes.Equal(pinned.GetNode(), v.GetNode())
 }
 
 // isSameCopy reports whether two views with one name show the same data on the same node.

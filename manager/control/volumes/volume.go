@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -73,7 +74,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	}
 	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !mayChoose(snap, v, n) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v)),
-			`to keep its data, use "ctl volume move" while that node is ready; to leave it there, scale its services to 0, and first run: ctl volume unpin `+v.GetName())
+			`to keep its data, use "ctl volume move" while that node is ready; for the copy on this node: `+UseCommand(snap, display.NodeRef(n), v.GetName()))
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: volumespec.DriverOptions(mount)}
 	if volumespec.IsPinned(mount) {
@@ -121,6 +122,7 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
+		chosen.Origin = storedOrigin(tx.Snapshot, cmp.Or(found.GetOrigin(), tx.Volume(x).GetOrigin()))
 		chosen.Confirmed = tx.UnpinnedAt(chosen.GetName()) != 0 || tx.VolumeByName(chosen.GetName()).GetConfirmed()
 		if err := tx.ClearUnpinned(chosen.GetName()); err != nil {
 			return err

@@ -10057,7 +10057,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xa0n\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xa0o\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -10147,7 +10147,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"MoveVolume\x12\".skep.control.v1.MoveVolumeRequest\x1a#.skep.control.v1.MoveVolumeResponse\"\x1c\xa2\xbb\x18\x18\n" +
 	"\x01\x05\x10\x01(\x022\rmove a volumeH\x01\x12\x82\x01\n" +
 	"\x0eReplaceVolumes\x12&.skep.control.v1.ReplaceVolumesRequest\x1a'.skep.control.v1.ReplaceVolumesResponse\"\x1f\xa2\xbb\x18\x1b\n" +
-	"\x01\x05\x10\x01(\x022\x10restore a volumeH\x01\x12w\n" +
+	"\x01\x05\x10\x01(\x022\x10restore a volumeH\x01\x12~\n" +
+	"\tUseVolume\x12!.skep.control.v1.UseVolumeRequest\x1a\".skep.control.v1.UseVolumeResponse\"*\xa2\xbb\x18&\n" +
+	"\x01\x05\x10\x01(\x022\x1bchoose the copy of a volumeH\x01\x12w\n" +
 	"\vUnpinVolume\x12#.skep.control.v1.UnpinVolumeRequest\x1a$.skep.control.v1.UnpinVolumeResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x0eunpin a volumeH\x01\x12\x96\x01\n" +
 	"\x13CreateClusterVolume\x12+.skep.control.v1.CreateClusterVolumeRequest\x1a,.skep.control.v1.CreateClusterVolumeResponse\"$\xa2\xbb\x18 \n" +
@@ -10522,92 +10524,94 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*RemoveVolumeRequest)(nil),             // 199: skep.control.v1.RemoveVolumeRequest
 	(*MoveVolumeRequest)(nil),               // 200: skep.control.v1.MoveVolumeRequest
 	(*ReplaceVolumesRequest)(nil),           // 201: skep.control.v1.ReplaceVolumesRequest
-	(*UnpinVolumeRequest)(nil),              // 202: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 203: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 204: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 205: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 206: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 207: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 208: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 209: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 210: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 211: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 212: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 213: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 214: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 215: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 216: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 217: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 218: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 219: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 220: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 221: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 222: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 223: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 224: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 225: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 226: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 227: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 228: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 229: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 230: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 231: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 232: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 233: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 234: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 235: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 236: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 237: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 238: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 239: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 240: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 241: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 242: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 243: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 244: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 245: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 246: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 247: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 248: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 249: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 250: skep.control.v1.ReplaceVolumesResponse
-	(*UnpinVolumeResponse)(nil),             // 251: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 252: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 253: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 254: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 255: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 256: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 257: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 258: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 259: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 260: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 261: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 262: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 263: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 264: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 265: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 266: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 267: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 268: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 269: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 270: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 271: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 272: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 273: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 274: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 275: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 276: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 277: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 278: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 279: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 280: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 281: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 282: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 283: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 284: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 285: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 286: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 287: skep.control.v1.RemoveLoginRuleResponse
+	(*UseVolumeRequest)(nil),                // 202: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 203: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 204: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 205: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 206: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 207: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 208: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 209: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 210: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 211: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 212: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 213: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 214: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 215: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 216: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 217: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 218: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 219: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 220: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 221: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 222: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 223: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 224: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 225: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 226: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 227: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 228: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 229: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 230: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 231: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 232: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 233: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 234: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 235: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 236: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 237: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 238: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 239: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 240: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 241: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 242: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 243: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 244: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 245: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 246: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 247: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 248: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 249: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 250: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 251: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 252: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 253: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 254: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 255: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 256: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 257: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 258: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 259: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 260: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 261: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 262: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 263: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 264: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 265: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 266: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 267: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 268: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 269: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 270: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 271: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 272: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 273: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 274: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 275: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 276: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 277: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 278: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 279: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 280: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 281: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 282: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 283: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 284: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 285: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 286: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 287: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 288: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 289: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10786,190 +10790,192 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	199, // 173: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
 	200, // 174: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
 	201, // 175: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	202, // 176: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	203, // 177: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 178: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	204, // 179: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	205, // 180: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	206, // 181: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	207, // 182: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	82,  // 183: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	84,  // 184: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	86,  // 185: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	88,  // 186: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	208, // 187: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	90,  // 188: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	92,  // 189: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	209, // 190: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	210, // 191: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	211, // 192: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	212, // 193: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	213, // 194: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	95,  // 195: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	214, // 196: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	215, // 197: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	216, // 198: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	217, // 199: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	218, // 200: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	219, // 201: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	220, // 202: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	221, // 203: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	97,  // 204: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	222, // 205: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	105, // 206: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	107, // 207: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	109, // 208: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	111, // 209: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	113, // 210: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	115, // 211: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	117, // 212: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	119, // 213: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	121, // 214: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	123, // 215: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	125, // 216: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	127, // 217: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	129, // 218: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	131, // 219: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	99,  // 220: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	133, // 221: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	135, // 222: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	137, // 223: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	139, // 224: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 225: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 226: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 227: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 228: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 229: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	223, // 230: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	224, // 231: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	225, // 232: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	226, // 233: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	227, // 234: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	228, // 235: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	229, // 236: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	230, // 237: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	231, // 238: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	232, // 239: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	233, // 240: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	234, // 241: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	235, // 242: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	236, // 243: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	237, // 244: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	238, // 245: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	239, // 246: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 247: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 248: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 249: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 250: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 251: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 252: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 253: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 254: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 255: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 256: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 257: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 258: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	53,  // 259: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	57,  // 260: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	59,  // 261: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	61,  // 262: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	240, // 263: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	241, // 264: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 265: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	147, // 266: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	63,  // 267: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	242, // 268: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	243, // 269: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	65,  // 270: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	67,  // 271: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	69,  // 272: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	71,  // 273: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	73,  // 274: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	75,  // 275: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	77,  // 276: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	79,  // 277: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	244, // 278: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	245, // 279: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	81,  // 280: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	246, // 281: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 282: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	247, // 283: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	248, // 284: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	249, // 285: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	250, // 286: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	251, // 287: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	252, // 288: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 289: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	253, // 290: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	254, // 291: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	255, // 292: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	256, // 293: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	83,  // 294: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	85,  // 295: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	87,  // 296: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	89,  // 297: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	257, // 298: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	91,  // 299: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	93,  // 300: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	258, // 301: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	259, // 302: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	260, // 303: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	261, // 304: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	262, // 305: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	96,  // 306: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	263, // 307: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	264, // 308: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	265, // 309: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	266, // 310: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	267, // 311: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	268, // 312: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	269, // 313: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	270, // 314: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	98,  // 315: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	271, // 316: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	106, // 317: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	108, // 318: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	110, // 319: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	112, // 320: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	114, // 321: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	116, // 322: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	118, // 323: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	120, // 324: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	122, // 325: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	124, // 326: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	126, // 327: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	128, // 328: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	130, // 329: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	132, // 330: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	101, // 331: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	134, // 332: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	136, // 333: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	138, // 334: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	141, // 335: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 336: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 337: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 338: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 339: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 340: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	272, // 341: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	273, // 342: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	274, // 343: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	275, // 344: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	276, // 345: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	277, // 346: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	278, // 347: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	104, // 348: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	279, // 349: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	280, // 350: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	281, // 351: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	282, // 352: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	283, // 353: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	284, // 354: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	285, // 355: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	286, // 356: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	287, // 357: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	247, // [247:358] is the sub-list for method output_type
-	136, // [136:247] is the sub-list for method input_type
+	202, // 176: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	203, // 177: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	204, // 178: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 179: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	205, // 180: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	206, // 181: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	207, // 182: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	208, // 183: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	82,  // 184: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	84,  // 185: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	86,  // 186: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	88,  // 187: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	209, // 188: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	90,  // 189: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	92,  // 190: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	210, // 191: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	211, // 192: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	212, // 193: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	213, // 194: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	214, // 195: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	95,  // 196: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	215, // 197: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	216, // 198: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	217, // 199: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	218, // 200: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	219, // 201: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	220, // 202: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	221, // 203: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	222, // 204: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	97,  // 205: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	223, // 206: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	105, // 207: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	107, // 208: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	109, // 209: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	111, // 210: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	113, // 211: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	115, // 212: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	117, // 213: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	119, // 214: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	121, // 215: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	123, // 216: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	125, // 217: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	127, // 218: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	129, // 219: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	131, // 220: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	99,  // 221: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	133, // 222: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	135, // 223: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	137, // 224: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	139, // 225: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 226: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 227: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 228: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 229: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 230: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	224, // 231: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	225, // 232: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	226, // 233: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	227, // 234: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	228, // 235: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	229, // 236: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	230, // 237: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	231, // 238: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	232, // 239: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	233, // 240: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	234, // 241: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	235, // 242: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	236, // 243: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	237, // 244: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	238, // 245: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	239, // 246: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	240, // 247: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 248: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 249: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 250: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 251: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 252: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 253: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 254: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 255: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 256: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 257: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 258: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 259: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	53,  // 260: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	57,  // 261: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	59,  // 262: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	61,  // 263: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	241, // 264: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	242, // 265: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 266: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	147, // 267: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	63,  // 268: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	243, // 269: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	244, // 270: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	65,  // 271: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	67,  // 272: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	69,  // 273: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	71,  // 274: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	73,  // 275: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	75,  // 276: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	77,  // 277: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	79,  // 278: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	245, // 279: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	246, // 280: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	81,  // 281: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	247, // 282: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 283: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	248, // 284: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	249, // 285: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	250, // 286: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	251, // 287: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	252, // 288: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	253, // 289: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	254, // 290: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 291: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	255, // 292: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	256, // 293: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	257, // 294: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	258, // 295: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	83,  // 296: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	85,  // 297: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	87,  // 298: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	89,  // 299: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	259, // 300: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	91,  // 301: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	93,  // 302: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	260, // 303: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	261, // 304: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	262, // 305: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	263, // 306: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	264, // 307: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	96,  // 308: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	265, // 309: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	266, // 310: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	267, // 311: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	268, // 312: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	269, // 313: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	270, // 314: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	271, // 315: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	272, // 316: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	98,  // 317: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	273, // 318: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	106, // 319: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	108, // 320: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	110, // 321: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	112, // 322: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	114, // 323: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	116, // 324: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	118, // 325: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	120, // 326: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	122, // 327: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	124, // 328: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	126, // 329: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	128, // 330: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	130, // 331: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	132, // 332: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	101, // 333: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	134, // 334: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	136, // 335: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	138, // 336: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	141, // 337: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 338: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 339: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 340: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 341: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 342: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	274, // 343: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	275, // 344: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	276, // 345: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	277, // 346: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	278, // 347: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	279, // 348: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	280, // 349: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	104, // 350: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	281, // 351: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	282, // 352: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	283, // 353: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	284, // 354: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	285, // 355: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	286, // 356: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	287, // 357: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	288, // 358: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	289, // 359: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	248, // [248:360] is the sub-list for method output_type
+	136, // [136:248] is the sub-list for method input_type
 	136, // [136:136] is the sub-list for extension type_name
 	136, // [136:136] is the sub-list for extension extendee
 	0,   // [0:136] is the sub-list for field type_name

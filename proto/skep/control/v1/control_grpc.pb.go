@@ -67,6 +67,7 @@ const (
 	Control_RemoveVolume_FullMethodName            = "/skep.control.v1.Control/RemoveVolume"
 	Control_MoveVolume_FullMethodName              = "/skep.control.v1.Control/MoveVolume"
 	Control_ReplaceVolumes_FullMethodName          = "/skep.control.v1.Control/ReplaceVolumes"
+	Control_UseVolume_FullMethodName               = "/skep.control.v1.Control/UseVolume"
 	Control_UnpinVolume_FullMethodName             = "/skep.control.v1.Control/UnpinVolume"
 	Control_CreateClusterVolume_FullMethodName     = "/skep.control.v1.Control/CreateClusterVolume"
 	Control_ListClusterVolumes_FullMethodName      = "/skep.control.v1.Control/ListClusterVolumes"
@@ -216,6 +217,8 @@ type ControlClient interface {
 	MoveVolume(ctx context.Context, in *MoveVolumeRequest, opts ...grpc.CallOption) (*MoveVolumeResponse, error)
 	// Gives pinned volumes the names of others, whose data stays. It is the last step of a restore, and may be repeated.
 	ReplaceVolumes(ctx context.Context, in *ReplaceVolumesRequest, opts ...grpc.CallOption) (*ReplaceVolumesResponse, error)
+	// Pins a copy that a node has under a name, in place of the volume with that name, whose data stays. It may be repeated.
+	UseVolume(ctx context.Context, in *UseVolumeRequest, opts ...grpc.CallOption) (*UseVolumeResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(ctx context.Context, in *UnpinVolumeRequest, opts ...grpc.CallOption) (*UnpinVolumeResponse, error)
 	// Stores a cluster volume. The leader then calls its driver. The methods above neither list nor remove cluster volumes.
@@ -761,6 +764,16 @@ func (c *controlClient) ReplaceVolumes(ctx context.Context, in *ReplaceVolumesRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReplaceVolumesResponse)
 	err := c.cc.Invoke(ctx, Control_ReplaceVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) UseVolume(ctx context.Context, in *UseVolumeRequest, opts ...grpc.CallOption) (*UseVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UseVolumeResponse)
+	err := c.cc.Invoke(ctx, Control_UseVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1637,6 +1650,8 @@ type ControlServer interface {
 	MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeResponse, error)
 	// Gives pinned volumes the names of others, whose data stays. It is the last step of a restore, and may be repeated.
 	ReplaceVolumes(context.Context, *ReplaceVolumesRequest) (*ReplaceVolumesResponse, error)
+	// Pins a copy that a node has under a name, in place of the volume with that name, whose data stays. It may be repeated.
+	UseVolume(context.Context, *UseVolumeRequest) (*UseVolumeResponse, error)
 	// Ends the pin of a volume. Its data stays on the node.
 	UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error)
 	// Stores a cluster volume. The leader then calls its driver. The methods above neither list nor remove cluster volumes.
@@ -1907,6 +1922,9 @@ func (UnimplementedControlServer) MoveVolume(context.Context, *MoveVolumeRequest
 }
 func (UnimplementedControlServer) ReplaceVolumes(context.Context, *ReplaceVolumesRequest) (*ReplaceVolumesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReplaceVolumes not implemented")
+}
+func (UnimplementedControlServer) UseVolume(context.Context, *UseVolumeRequest) (*UseVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UseVolume not implemented")
 }
 func (UnimplementedControlServer) UnpinVolume(context.Context, *UnpinVolumeRequest) (*UnpinVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UnpinVolume not implemented")
@@ -2858,6 +2876,24 @@ func _Control_ReplaceVolumes_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).ReplaceVolumes(ctx, req.(*ReplaceVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_UseVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UseVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).UseVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_UseVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).UseVolume(ctx, req.(*UseVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4206,6 +4242,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReplaceVolumes",
 			Handler:    _Control_ReplaceVolumes_Handler,
+		},
+		{
+			MethodName: "UseVolume",
+			Handler:    _Control_UseVolume_Handler,
 		},
 		{
 			MethodName: "UnpinVolume",

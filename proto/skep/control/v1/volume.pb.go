@@ -125,9 +125,10 @@ type VolumeBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the job.
 	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Time since the start of its last completed run with the volume, in nanoseconds. Absent: none has completed.
+	// Age of the last backup of the data that is pinned now, in nanoseconds. That is the last completed run with this data, or else
+	// the backup from which the data was restored. Absent: there is neither.
 	Age *int64 `protobuf:"varint,2,opt,name=age,proto3,oneof" json:"age,omitempty"`
-	// Two scheduled times have passed without a completed run, the job has no schedule, or that run can have saved other data.
+	// Two scheduled times have passed without a completed run, the job has no schedule, or the job cannot save the volume.
 	Overdue       bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -737,7 +738,9 @@ type ReplaceVolumesRequest struct {
 	// Refuse the request if a volume has one of the new names.
 	OnlyNew bool `protobuf:"varint,5,opt,name=only_new,json=onlyNew,proto3" json:"only_new,omitempty"`
 	// Only check the request. The sources need not exist yet.
-	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The backup from which the sources were filled. Below feature level 6, the swarm does not record it.
+	Origin        *v1.VolumeOrigin `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -814,6 +817,13 @@ func (x *ReplaceVolumesRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *ReplaceVolumesRequest) GetOrigin() *v1.VolumeOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
 type ReplaceVolumesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What the request waits for, as text. The caller repeats it until this is empty.
@@ -876,11 +886,161 @@ func (x *ReplaceVolumesResponse) GetWarnings() []string {
 	return nil
 }
 
+type UseVolumeRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Ref of the node with the copy.
+	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// The name that the copy has on that node.
+	Copy string `protobuf:"bytes,3,opt,name=copy,proto3" json:"copy,omitempty"`
+	// The name under which services get the copy.
+	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	// As in ReplaceVolumesRequest.
+	HostsOff      []string `protobuf:"bytes,5,rep,name=hosts_off,json=hostsOff,proto3" json:"hosts_off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UseVolumeRequest) Reset() {
+	*x = UseVolumeRequest{}
+	mi := &file_skep_control_v1_volume_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UseVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UseVolumeRequest) ProtoMessage() {}
+
+func (x *UseVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_volume_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UseVolumeRequest.ProtoReflect.Descriptor instead.
+func (*UseVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *UseVolumeRequest) GetRequestId() []byte {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+func (x *UseVolumeRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *UseVolumeRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *UseVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UseVolumeRequest) GetHostsOff() []string {
+	if x != nil {
+		return x.HostsOff
+	}
+	return nil
+}
+
+type UseVolumeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// All three as in ReplaceVolumesResponse.
+	Awaited  string   `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	Kept     []string `protobuf:"bytes,2,rep,name=kept,proto3" json:"kept,omitempty"`
+	Warnings []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The pinned volume. Absent while the request waits.
+	Volume        *VolumeView `protobuf:"bytes,4,opt,name=volume,proto3" json:"volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UseVolumeResponse) Reset() {
+	*x = UseVolumeResponse{}
+	mi := &file_skep_control_v1_volume_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UseVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UseVolumeResponse) ProtoMessage() {}
+
+func (x *UseVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_volume_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UseVolumeResponse.ProtoReflect.Descriptor instead.
+func (*UseVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_volume_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *UseVolumeResponse) GetAwaited() string {
+	if x != nil {
+		return x.Awaited
+	}
+	return ""
+}
+
+func (x *UseVolumeResponse) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *UseVolumeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *UseVolumeResponse) GetVolume() *VolumeView {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
 var File_skep_control_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/volume.proto\"\xf1\x01\n" +
+	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\x1a\x1askep/model/v1/volume.proto\"\xf1\x01\n" +
 	"\n" +
 	"VolumeView\x121\n" +
 	"\x06volume\x18\x01 \x01(\v2\x19.skep.model.v1.NodeVolumeR\x06volume\x12\x12\n" +
@@ -935,7 +1095,7 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"1\n" +
 	"\x13UnpinVolumeResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xa6\x02\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xe5\x02\n" +
 	"\x15ReplaceVolumesRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12M\n" +
@@ -943,14 +1103,27 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x1b\n" +
 	"\thosts_off\x18\x04 \x03(\tR\bhostsOff\x12\x19\n" +
 	"\bonly_new\x18\x05 \x01(\bR\aonlyNew\x12\x17\n" +
-	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x1a:\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x12=\n" +
+	"\x06origin\x18\a \x01(\v2\x1b.skep.model.v1.VolumeOriginB\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01R\x06origin\x1a:\n" +
 	"\fSourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
 	"\x16ReplaceVolumesResponse\x12\x18\n" +
 	"\aawaited\x18\x01 \x01(\tR\aawaited\x12\x12\n" +
 	"\x04kept\x18\x02 \x03(\tR\x04kept\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarningsB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xa2\x01\n" +
+	"\x10UseVolumeRequest\x125\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\fB\x16\xa8\xbb\x18\x06\xba\xbb\x18\x0ectl volume useR\trequestId\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
+	"\x04copy\x18\x03 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1b\n" +
+	"\thosts_off\x18\x05 \x03(\tR\bhostsOff\"\x92\x01\n" +
+	"\x11UseVolumeResponse\x12\x18\n" +
+	"\aawaited\x18\x01 \x01(\tR\aawaited\x12\x12\n" +
+	"\x04kept\x18\x02 \x03(\tR\x04kept\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x123\n" +
+	"\x06volume\x18\x04 \x01(\v2\x1b.skep.control.v1.VolumeViewR\x06volumeB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_volume_proto_rawDescOnce sync.Once
@@ -964,7 +1137,7 @@ func file_skep_control_v1_volume_proto_rawDescGZIP() []byte {
 	return file_skep_control_v1_volume_proto_rawDescData
 }
 
-var file_skep_control_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_skep_control_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_skep_control_v1_volume_proto_goTypes = []any{
 	(*VolumeView)(nil),             // 0: skep.control.v1.VolumeView
 	(*VolumeBackup)(nil),           // 1: skep.control.v1.VolumeBackup
@@ -980,24 +1153,29 @@ var file_skep_control_v1_volume_proto_goTypes = []any{
 	(*UnpinVolumeResponse)(nil),    // 11: skep.control.v1.UnpinVolumeResponse
 	(*ReplaceVolumesRequest)(nil),  // 12: skep.control.v1.ReplaceVolumesRequest
 	(*ReplaceVolumesResponse)(nil), // 13: skep.control.v1.ReplaceVolumesResponse
-	nil,                            // 14: skep.control.v1.CreateVolumeRequest.LabelsEntry
-	nil,                            // 15: skep.control.v1.CreateVolumeRequest.OptionsEntry
-	nil,                            // 16: skep.control.v1.ReplaceVolumesRequest.SourcesEntry
-	(*v1.NodeVolume)(nil),          // 17: skep.model.v1.NodeVolume
+	(*UseVolumeRequest)(nil),       // 14: skep.control.v1.UseVolumeRequest
+	(*UseVolumeResponse)(nil),      // 15: skep.control.v1.UseVolumeResponse
+	nil,                            // 16: skep.control.v1.CreateVolumeRequest.LabelsEntry
+	nil,                            // 17: skep.control.v1.CreateVolumeRequest.OptionsEntry
+	nil,                            // 18: skep.control.v1.ReplaceVolumesRequest.SourcesEntry
+	(*v1.NodeVolume)(nil),          // 19: skep.model.v1.NodeVolume
+	(*v1.VolumeOrigin)(nil),        // 20: skep.model.v1.VolumeOrigin
 }
 var file_skep_control_v1_volume_proto_depIdxs = []int32{
-	17, // 0: skep.control.v1.VolumeView.volume:type_name -> skep.model.v1.NodeVolume
+	19, // 0: skep.control.v1.VolumeView.volume:type_name -> skep.model.v1.NodeVolume
 	1,  // 1: skep.control.v1.VolumeView.backup:type_name -> skep.control.v1.VolumeBackup
-	14, // 2: skep.control.v1.CreateVolumeRequest.labels:type_name -> skep.control.v1.CreateVolumeRequest.LabelsEntry
-	15, // 3: skep.control.v1.CreateVolumeRequest.options:type_name -> skep.control.v1.CreateVolumeRequest.OptionsEntry
+	16, // 2: skep.control.v1.CreateVolumeRequest.labels:type_name -> skep.control.v1.CreateVolumeRequest.LabelsEntry
+	17, // 3: skep.control.v1.CreateVolumeRequest.options:type_name -> skep.control.v1.CreateVolumeRequest.OptionsEntry
 	0,  // 4: skep.control.v1.CreateVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
 	0,  // 5: skep.control.v1.GetVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
-	16, // 6: skep.control.v1.ReplaceVolumesRequest.sources:type_name -> skep.control.v1.ReplaceVolumesRequest.SourcesEntry
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	18, // 6: skep.control.v1.ReplaceVolumesRequest.sources:type_name -> skep.control.v1.ReplaceVolumesRequest.SourcesEntry
+	20, // 7: skep.control.v1.ReplaceVolumesRequest.origin:type_name -> skep.model.v1.VolumeOrigin
+	0,  // 8: skep.control.v1.UseVolumeResponse.volume:type_name -> skep.control.v1.VolumeView
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_volume_proto_init() }
@@ -1012,7 +1190,7 @@ func file_skep_control_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_volume_proto_rawDesc), len(file_skep_control_v1_volume_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

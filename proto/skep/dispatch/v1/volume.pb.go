@@ -602,7 +602,7 @@ func (x *SendVolumeResponse) GetPort() uint32 {
 type ReceiveVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Move  []byte                 `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
-	// The copy gets its name, id, labels and time of creation.
+	// The copy gets its name, id, labels, origin and time of creation.
 	Volume        *v1.NodeVolume `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	From          *VolumePeer    `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	Port          uint32         `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
@@ -728,11 +728,14 @@ type RenameVolumeRequest struct {
 	// The id beside the data, and its new name.
 	Id   []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Both as in skep.model.v1.VolumeReplacement.
+	// Both as in skep.model.v1.VolumeReplacement. If source equals name, the node only checks that it has the data. It needs feature
+	// level 6 for that.
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
 	KeepAs string `protobuf:"bytes,4,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
 	// Rename nothing. Only check that it is possible, and write the source to the disk if it exists.
-	Prepare       bool `protobuf:"varint,5,opt,name=prepare,proto3" json:"prepare,omitempty"`
+	Prepare bool `protobuf:"varint,5,opt,name=prepare,proto3" json:"prepare,omitempty"`
+	// The node writes it beside the data, unless it is absent.
+	Origin        *v1.VolumeOrigin `protobuf:"bytes,6,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -800,6 +803,13 @@ func (x *RenameVolumeRequest) GetPrepare() bool {
 		return x.Prepare
 	}
 	return false
+}
+
+func (x *RenameVolumeRequest) GetOrigin() *v1.VolumeOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
 }
 
 type RenameVolumeResponse struct {
@@ -900,13 +910,14 @@ const file_skep_dispatch_v1_volume_proto_rawDesc = "" +
 	"\x04port\x18\x04 \x01(\rR\x04port\"C\n" +
 	"\x15ReceiveVolumeResponse\x12\x16\n" +
 	"\x06copied\x18\x01 \x01(\x03R\x06copied\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done\"\x84\x01\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\"\xb9\x01\n" +
 	"\x13RenameVolumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12\x17\n" +
 	"\akeep_as\x18\x04 \x01(\tR\x06keepAs\x12\x18\n" +
-	"\aprepare\x18\x05 \x01(\bR\aprepare\"*\n" +
+	"\aprepare\x18\x05 \x01(\bR\aprepare\x123\n" +
+	"\x06origin\x18\x06 \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\"*\n" +
 	"\x14RenameVolumeResponse\x12\x12\n" +
 	"\x04kept\x18\x01 \x01(\bR\x04keptB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 
@@ -941,6 +952,7 @@ var file_skep_dispatch_v1_volume_proto_goTypes = []any{
 	nil,                           // 14: skep.dispatch.v1.CreateVolumeRequest.LabelsEntry
 	nil,                           // 15: skep.dispatch.v1.CreateVolumeRequest.OptionsEntry
 	(*v1.NodeVolume)(nil),         // 16: skep.model.v1.NodeVolume
+	(*v1.VolumeOrigin)(nil),       // 17: skep.model.v1.VolumeOrigin
 }
 var file_skep_dispatch_v1_volume_proto_depIdxs = []int32{
 	16, // 0: skep.dispatch.v1.ListVolumesResponse.volumes:type_name -> skep.model.v1.NodeVolume
@@ -950,11 +962,12 @@ var file_skep_dispatch_v1_volume_proto_depIdxs = []int32{
 	7,  // 4: skep.dispatch.v1.SendVolumeRequest.to:type_name -> skep.dispatch.v1.VolumePeer
 	16, // 5: skep.dispatch.v1.ReceiveVolumeRequest.volume:type_name -> skep.model.v1.NodeVolume
 	7,  // 6: skep.dispatch.v1.ReceiveVolumeRequest.from:type_name -> skep.dispatch.v1.VolumePeer
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	17, // 7: skep.dispatch.v1.RenameVolumeRequest.origin:type_name -> skep.model.v1.VolumeOrigin
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_volume_proto_init() }

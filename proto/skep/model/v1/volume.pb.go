@@ -49,8 +49,10 @@ type Volume struct {
 	Moved bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
 	// An operator has pinned this data with CreateVolume in place of an unpinned volume with the name. From feature level 5.
 	Confirmed bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Set if the data has got this name by ReplaceVolumes. From feature level 5.
-	Replacement   *VolumeReplacement `protobuf:"bytes,25,opt,name=replacement,proto3" json:"replacement,omitempty"`
+	// Set if the data has got this name by ReplaceVolumes or UseVolume. From feature level 5.
+	Replacement *VolumeReplacement `protobuf:"bytes,25,opt,name=replacement,proto3" json:"replacement,omitempty"`
+	// Set if the data was restored from a backup. From feature level 6.
+	Origin        *VolumeOrigin `protobuf:"bytes,26,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,24 +178,88 @@ func (x *Volume) GetReplacement() *VolumeReplacement {
 	return nil
 }
 
+func (x *Volume) GetOrigin() *VolumeOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+// VolumeOrigin is the backup from which the data of a volume was restored.
+type VolumeOrigin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the backup, 64 hexadecimal digits.
+	Backup string `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	// The moment that the backup shows, Unix nanoseconds.
+	Time          int64 `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeOrigin) Reset() {
+	*x = VolumeOrigin{}
+	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeOrigin) ProtoMessage() {}
+
+func (x *VolumeOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeOrigin.ProtoReflect.Descriptor instead.
+func (*VolumeOrigin) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VolumeOrigin) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
+func (x *VolumeOrigin) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
 // VolumeReplacement records that a volume has taken the name of another one. The node renames its directories afterwards.
 type VolumeReplacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name that the data had before.
+	// The name that the data had before. After UseVolume, it can be the name of the volume.
 	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	// The name that other data gets if the node has some under the name of the volume.
 	KeepAs string `protobuf:"bytes,2,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
 	// The node of the replaced volume. Empty: no pinned volume had the name.
 	FormerNode []byte `protobuf:"bytes,3,opt,name=former_node,json=formerNode,proto3" json:"former_node,omitempty"`
 	// The node has renamed its directories.
-	Renamed       bool `protobuf:"varint,4,opt,name=renamed,proto3" json:"renamed,omitempty"`
+	Renamed bool `protobuf:"varint,4,opt,name=renamed,proto3" json:"renamed,omitempty"`
+	// An operator has chosen this copy with UseVolume. From feature level 6.
+	Chosen        bool `protobuf:"varint,5,opt,name=chosen,proto3" json:"chosen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeReplacement) Reset() {
 	*x = VolumeReplacement{}
-	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -205,7 +271,7 @@ func (x *VolumeReplacement) String() string {
 func (*VolumeReplacement) ProtoMessage() {}
 
 func (x *VolumeReplacement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_volume_proto_msgTypes[1]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -218,7 +284,7 @@ func (x *VolumeReplacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeReplacement.ProtoReflect.Descriptor instead.
 func (*VolumeReplacement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{1}
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *VolumeReplacement) GetSource() string {
@@ -249,6 +315,13 @@ func (x *VolumeReplacement) GetRenamed() bool {
 	return false
 }
 
+func (x *VolumeReplacement) GetChosen() bool {
+	if x != nil {
+		return x.Chosen
+	}
+	return false
+}
+
 // VolumeMove states that a command copies the data of a pinned volume to another node.
 type VolumeMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -267,7 +340,7 @@ type VolumeMove struct {
 
 func (x *VolumeMove) Reset() {
 	*x = VolumeMove{}
-	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +352,7 @@ func (x *VolumeMove) String() string {
 func (*VolumeMove) ProtoMessage() {}
 
 func (x *VolumeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_volume_proto_msgTypes[2]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +365,7 @@ func (x *VolumeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeMove.ProtoReflect.Descriptor instead.
 func (*VolumeMove) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{2}
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *VolumeMove) GetId() []byte {
@@ -345,14 +418,16 @@ type NodeVolume struct {
 	// Id of the move that brought the data to this node. Empty: the data was created here.
 	Copy []byte `protobuf:"bytes,10,opt,name=copy,proto3" json:"copy,omitempty"`
 	// No task has had the volume yet, so its options can still change.
-	Unused        bool `protobuf:"varint,11,opt,name=unused,proto3" json:"unused,omitempty"`
+	Unused bool `protobuf:"varint,11,opt,name=unused,proto3" json:"unused,omitempty"`
+	// As in Volume.
+	Origin        *VolumeOrigin `protobuf:"bytes,12,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeVolume) Reset() {
 	*x = NodeVolume{}
-	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +439,7 @@ func (x *NodeVolume) String() string {
 func (*NodeVolume) ProtoMessage() {}
 
 func (x *NodeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_volume_proto_msgTypes[3]
+	mi := &file_skep_model_v1_volume_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +452,7 @@ func (x *NodeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVolume.ProtoReflect.Descriptor instead.
 func (*NodeVolume) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{3}
+	return file_skep_model_v1_volume_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *NodeVolume) GetName() string {
@@ -457,11 +532,18 @@ func (x *NodeVolume) GetUnused() bool {
 	return false
 }
 
+func (x *NodeVolume) GetOrigin() *VolumeOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
 var File_skep_model_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xeb\x03\n" +
+	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa0\x04\n" +
 	"\x06Volume\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -475,22 +557,27 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x04move\x18\x16 \x01(\v2\x19.skep.model.v1.VolumeMoveR\x04move\x12\x14\n" +
 	"\x05moved\x18\x17 \x01(\bR\x05moved\x12\x1c\n" +
 	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x12B\n" +
-	"\vreplacement\x18\x19 \x01(\v2 .skep.model.v1.VolumeReplacementR\vreplacement\x1a9\n" +
+	"\vreplacement\x18\x19 \x01(\v2 .skep.model.v1.VolumeReplacementR\vreplacement\x123\n" +
+	"\x06origin\x18\x1a \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\"\x7f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\":\n" +
+	"\fVolumeOrigin\x12\x16\n" +
+	"\x06backup\x18\x01 \x01(\tR\x06backup\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\x97\x01\n" +
 	"\x11VolumeReplacement\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x17\n" +
 	"\akeep_as\x18\x02 \x01(\tR\x06keepAs\x12\x1f\n" +
 	"\vformer_node\x18\x03 \x01(\fR\n" +
 	"formerNode\x12\x18\n" +
-	"\arenamed\x18\x04 \x01(\bR\arenamed\"\\\n" +
+	"\arenamed\x18\x04 \x01(\bR\arenamed\x12\x16\n" +
+	"\x06chosen\x18\x05 \x01(\bR\x06chosen\"\\\n" +
 	"\n" +
 	"VolumeMove\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\fR\x02to\x12\x14\n" +
-	"\x05until\x18\x04 \x01(\x03R\x05until\"\xcf\x03\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\"\x84\x04\n" +
 	"\n" +
 	"NodeVolume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -505,7 +592,8 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x05tasks\x18\t \x03(\fR\x05tasks\x12\x12\n" +
 	"\x04copy\x18\n" +
 	" \x01(\fR\x04copy\x12\x16\n" +
-	"\x06unused\x18\v \x01(\bR\x06unused\x1a9\n" +
+	"\x06unused\x18\v \x01(\bR\x06unused\x123\n" +
+	"\x06origin\x18\f \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -525,29 +613,32 @@ func file_skep_model_v1_volume_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_volume_proto_rawDescData
 }
 
-var file_skep_model_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_skep_model_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_skep_model_v1_volume_proto_goTypes = []any{
 	(*Volume)(nil),            // 0: skep.model.v1.Volume
-	(*VolumeReplacement)(nil), // 1: skep.model.v1.VolumeReplacement
-	(*VolumeMove)(nil),        // 2: skep.model.v1.VolumeMove
-	(*NodeVolume)(nil),        // 3: skep.model.v1.NodeVolume
-	nil,                       // 4: skep.model.v1.Volume.LabelsEntry
-	nil,                       // 5: skep.model.v1.NodeVolume.LabelsEntry
-	nil,                       // 6: skep.model.v1.NodeVolume.OptionsEntry
-	(*Meta)(nil),              // 7: skep.model.v1.Meta
+	(*VolumeOrigin)(nil),      // 1: skep.model.v1.VolumeOrigin
+	(*VolumeReplacement)(nil), // 2: skep.model.v1.VolumeReplacement
+	(*VolumeMove)(nil),        // 3: skep.model.v1.VolumeMove
+	(*NodeVolume)(nil),        // 4: skep.model.v1.NodeVolume
+	nil,                       // 5: skep.model.v1.Volume.LabelsEntry
+	nil,                       // 6: skep.model.v1.NodeVolume.LabelsEntry
+	nil,                       // 7: skep.model.v1.NodeVolume.OptionsEntry
+	(*Meta)(nil),              // 8: skep.model.v1.Meta
 }
 var file_skep_model_v1_volume_proto_depIdxs = []int32{
-	7, // 0: skep.model.v1.Volume.meta:type_name -> skep.model.v1.Meta
-	4, // 1: skep.model.v1.Volume.labels:type_name -> skep.model.v1.Volume.LabelsEntry
-	2, // 2: skep.model.v1.Volume.move:type_name -> skep.model.v1.VolumeMove
-	1, // 3: skep.model.v1.Volume.replacement:type_name -> skep.model.v1.VolumeReplacement
-	5, // 4: skep.model.v1.NodeVolume.labels:type_name -> skep.model.v1.NodeVolume.LabelsEntry
-	6, // 5: skep.model.v1.NodeVolume.options:type_name -> skep.model.v1.NodeVolume.OptionsEntry
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	8, // 0: skep.model.v1.Volume.meta:type_name -> skep.model.v1.Meta
+	5, // 1: skep.model.v1.Volume.labels:type_name -> skep.model.v1.Volume.LabelsEntry
+	3, // 2: skep.model.v1.Volume.move:type_name -> skep.model.v1.VolumeMove
+	2, // 3: skep.model.v1.Volume.replacement:type_name -> skep.model.v1.VolumeReplacement
+	1, // 4: skep.model.v1.Volume.origin:type_name -> skep.model.v1.VolumeOrigin
+	6, // 5: skep.model.v1.NodeVolume.labels:type_name -> skep.model.v1.NodeVolume.LabelsEntry
+	7, // 6: skep.model.v1.NodeVolume.options:type_name -> skep.model.v1.NodeVolume.OptionsEntry
+	1, // 7: skep.model.v1.NodeVolume.origin:type_name -> skep.model.v1.VolumeOrigin
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_volume_proto_init() }
@@ -562,7 +653,7 @@ func file_skep_model_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_volume_proto_rawDesc), len(file_skep_model_v1_volume_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
