@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
 )
 
 func TestAGapOrAJumpOfTheClockDeletesNoHistory(t *testing.T) {
@@ -63,4 +64,18 @@ func TestOnlyALaterChoiceShortensTheRecordedRetention(t *testing.T) {
 	}
 	f.options.KeepRevision = 3
 	f.wantListed(ids[2], ids[3], f.save(4*day, nil))
+}
+
+func TestADrillNeitherDeletesTheBackupsOfProductionNorChangesTheirRetention(t *testing.T) {
+	f := newFixture(t)
+	production, drill := id.New().String(), id.New().String()
+	save := func(data string, days int, revision uint32, after time.Duration) string {
+		f.data, f.keepDays, f.options.KeepRevision = map[string]string{f.dataDir + "/db": data}, days, revision
+		return f.save(after, nil)
+	}
+	f.wantListed(save(production, 3, 1, 0), save(drill, 2, 2, time.Hour), save(drill, 2, 2, day), save(drill, 0, 3, 2*day), save(production, 3, 1, 3*day))
+	got := f.do(backupspec.List, "", nil).Backups
+	if last := got[len(got)-1]; last.Data["db"] != production || last.Keep != "3d" || got[1].Data["db"] != drill {
+		t.Errorf("got %+v, want the id of the data in each backup, and 3d in the last one", got)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -66,62 +67,84 @@ func TestTheLatestBackupIsTheLastOneWithAllVolumes(t *testing.T) {
 	for _, tt := range [][3]string{
 		{"db", "", "a2"}, {"db files", "", "a1"}, {"db", "a1", "a1"}, {"db", "a", "2 backups"}, {"files", "a2", "not found"}, {"cache", "", "no backup"},
 	} {
-		b, err := choose(backups, strings.Fields(tt[0]), tt[1])
+		r := restore{volumes: strings.Fields(tt[0])}
+		b, err := r.choose(backups, tt[1])
 		expect(t, fmt.Sprint(tt[:2]), b.ID, err, tt[2])
 	}
 }
 
-func TestARestoreContinuesOnlyTheDownloadOfItsBackupAndNode(t *testing.T) {
+func TestARestoreListsTheLatestBackupsOfDifferentData(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	r := restore{
+		repository: &repository{api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)},
+		volumes:    []string{"db"}, inUse: map[string]backupspec.Pinned{"db": {Data: "p"}},
+	}
+	backups := []backupspec.Backup{{ID: "a", Volumes: r.volumes, Data: backupspec.Data{"db": "p"}}, {ID: "b", Volumes: r.volumes, Data: backupspec.Data{"db": "d"}}}
+	_, err := r.choose(backups, "")
+	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+	if !errdefs.IsFailedPrecondition(err) || !slices.EqualFunc(lines, []string{"of data d, which is not in use.", "of the data in use."}, strings.HasSuffix) {
+		t.Errorf("got %v after %q, want a refusal after a line for each backup", err, lines)
+	}
+	if b, err := r.choose(backups, "b"); err != nil || b.ID != "b" {
+		t.Errorf("got %v, %v; want the backup that the operator has named", b, err)
+	}
+}
+
+func TestAListingTellsWhichBackupsHaveTheDataInUse(t *testing.T) {
+	t.Parallel()
+	inUse := map[string]backupspec.Pinned{"db": {Data: "p", Origin: "a"}}
+	for want, b := range map[string]backupspec.Backup{
+		"restored": {ID: "a", Data: backupspec.Data{"db": "o"}}, "no": {ID: "b", Data: backupspec.Data{"db": "o"}},
+		"yes": {ID: "c", Data: backupspec.Data{"db": "p"}}, "": {ID: "d"},
+	} {
+		if got := inUseText(b, inUse); got != want || inUseText(b, nil) != "" {
+			t.Errorf("%+v: got %q, want %q, and nothing in a swarm without a job", b, got, want)
+		}
+	}
+}
+
+func TestOnlyARepeatedRestoreGetsTheSameDownload(t *testing.T) {
 	t.Parallel()
 	first := restore{
 		repository: &repository{name: "db", location: "s3:host/db"}, volumes: []string{"db"},
 		node: &modelv1.Node{Id: id.New().Bytes()}, backup: backupspec.Backup{ID: strings.Repeat("a", 64)},
 	}
-	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
 	for name, tt := range map[string]struct {
-		change           func(*restore)
-		finds, continues bool
+		change                      func(*restore)
+		hasSameJob, hasSameDownload bool
 	}{
 		"the same":     {func(*restore) {}, true, true},
 		"newer backup": {func(r *restore) { r.backup.ID = strings.Repeat("b", 64) }, true, false},
 		"other node":   {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, true, false},
+		"more volumes": {func(r *restore) { r.volumes = []string{"db", "wal"} }, false, false},
 		"a drill":      {func(r *restore) { r.as = "drill" }, false, false},
 	} {
 		r := first
 		tt.change(&r)
-		if job := r.earlierJob(); (job != nil) != tt.finds || r.continues(job) != tt.continues {
-			t.Errorf("%s: job %v, want found %t and continued %t", name, job, tt.finds, tt.continues)
+		download := r.downloadName("db")
+		if (r.jobName() == first.jobName()) != tt.hasSameJob || (download == first.downloadName("db")) != tt.hasSameDownload || !backupspec.IsDownload(download) {
+			t.Errorf("%s: got job %s and download %s, want %+v", name, r.jobName(), download, tt)
 		}
 	}
 }
 
-func TestARestoreNamesTheBackupsThatItPassesOver(t *testing.T) {
+func TestARestoreNamesALaterBackupOfTheSameData(t *testing.T) {
 	t.Parallel()
 	both := []string{"db", "wal"}
-	older, newer := backupspec.Backup{ID: strings.Repeat("a", 64), Volumes: both}, backupspec.Backup{ID: strings.Repeat("b", 64), Volumes: both}
-	first := restore{
-		repository: &repository{name: "db", location: "s3:host/db", api: conn.New(iostreams.Streams{}.WithDefaults(), nil)},
-		volumes:    both[:1], node: &modelv1.Node{Id: id.New().Bytes()}, backup: older,
-	}
-	first.jobs = append(first.jobs, jobWith(first.jobName(), first.downloadTemplate(first.newDownload())))
-	const latest, unfinished = "a newer backup: bbbbbbbb", "unfinished restore of db from backup aaaaaaaa"
+	chosen := backupspec.Backup{ID: "a", Volumes: both, Data: backupspec.Data{"db": "p", "wal": "w"}}
+	r := restore{repository: &repository{api: conn.New(iostreams.Streams{}.WithDefaults(), nil)}, volumes: both[:1], backup: chosen}
 	for name, tt := range map[string]struct {
-		change func(*restore)
-		want   []string
+		later backupspec.Backup
+		warns bool
 	}{
-		"the same":            {func(*restore) {}, []string{latest}},
-		"newer backup":        {func(r *restore) { r.backup = newer }, []string{unfinished}},
-		"other node":          {func(r *restore) { r.node = &modelv1.Node{Id: id.New().Bytes()} }, []string{latest, unfinished}},
-		"more volumes":        {func(r *restore) { r.volumes = both }, []string{latest, unfinished}},
-		"newer backup of one": {func(r *restore) { r.backup, r.volumes = newer, []string{"wal", "files"} }, []string{"a newer backup: c,"}},
-		"other volume":        {func(r *restore) { r.volumes = both[1:] }, []string{latest}},
-		"other store":         {func(r *restore) { r.repository = &repository{name: "offsite", api: r.api, jobs: r.jobs} }, []string{latest, unfinished}},
-		"a drill":             {func(r *restore) { r.backup, r.as = newer, "drill" }, nil},
+		"the same data":  {backupspec.Backup{Volumes: both[:1], Data: backupspec.Data{"db": "p"}}, true},
+		"no tag":         {backupspec.Backup{Volumes: both}, true},
+		"a drill":        {backupspec.Backup{Volumes: both, Data: backupspec.Data{"db": "d", "wal": "e"}}, false},
+		"another volume": {backupspec.Backup{Volumes: both[1:], Data: backupspec.Data{"wal": "w"}}, false},
 	} {
-		r := first
-		tt.change(&r)
-		if got := r.passedOver([]backupspec.Backup{older, newer, {ID: "c", Volumes: []string{"files"}}}); !slices.EqualFunc(got, tt.want, strings.Contains) {
-			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		if got := r.passedOver([]backupspec.Backup{chosen, tt.later}); (len(got) > 0) != tt.warns {
+			t.Errorf("%s: got %q, want a warning: %t", name, got, tt.warns)
 		}
 	}
 }
@@ -147,7 +170,7 @@ func TestThePasswordGoesOnlyToNodesOfTheJobAndToTheTargetOfARestore(t *testing.T
 	}{
 		"the node of the volume": {r.template(backupspec.Task{}, r.withinJob(node.GetId()), nil), []string{ofJob, onNode(node.GetId())}},
 		"a lost volume":          {r.template(backupspec.Task{}, r.withinJob(nil), nil), []string{ofJob}},
-		"a restore":              {r.downloadTemplate(r.newDownload()), []string{onNode(node.GetId())}},
+		"a restore":              {r.downloadTemplate(), []string{onNode(node.GetId())}},
 	} {
 		if got := tt.got.GetPlacement().GetConstraints(); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: got the constraints %q, want %q", name, got, tt.want)

@@ -25,7 +25,7 @@ func (r *restore) jobName() string {
 // downloadName returns the name of the download of a volume. After the infix, it has the short id of the backup.
 func (r *restore) downloadName(volume string) string {
 	hash := sha256.Sum256(slices.Concat([]byte(r.jobName()+r.backup.ID), r.node.GetId()))
-	return fmt.Sprintf("%s%s%08s%.2x", r.newName(volume), backupspec.DownloadInfix, shortID(r.backup), hash)
+	return fmt.Sprintf("%s%s%08s%.4x", r.newName(volume), backupspec.DownloadInfix, shortID(r.backup), hash)
 }
 
 // onTarget returns the constraints for the jobs of a restore. The operator has chosen their node, which can be outside of the constraints
