@@ -25,7 +25,7 @@ type record struct {
 	Format int `json:"format"`
 	// ID identifies the data of a pinned volume. The managers have the same id.
 	ID string `json:"id,omitempty"`
-	// Copy is the id of the move that brought the data to this node, or ID after a replacement. It is empty for the original.
+	// Copy is the id of the move that brought the data to this node, or a random id after a replacement. It is empty for the original.
 	Copy      string            `json:"copy,omitempty"`
 	CreatedAt time.Time         `json:"created_at"`
 	Labels    map[string]string `json:"labels,omitempty"`

@@ -153,7 +153,7 @@ func (m *Manager) releaseSource(name string) error {
 // markSource writes the origin into the record r of a source. The new value of Copy protects the data from a removal that was
 // meant for the former volume.
 func (m *Manager) markSource(req *dispatchv1.RenameVolumeRequest, r record) error {
-	r.Copy, r.Origin = r.ID, cmp.Or(originOf(req.GetOrigin()), r.Origin)
+	r.Copy, r.Origin = id.New().String(), cmp.Or(originOf(req.GetOrigin()), r.Origin)
 	return errors.Join(m.write(req.GetSource(), r), m.storeState(req.GetSource()))
 }
 

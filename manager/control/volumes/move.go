@@ -368,12 +368,15 @@ func (m *volumeMove) finish(ctx context.Context) (warnings []string, err error) 
 	return m.removeOld(ctx), nil
 }
 
-// removeOld deletes the data of the volume on the nodes where it was before.
+// removeOld deletes the data of the volume on the node where it was before.
 func (m *volumeMove) removeOld(ctx context.Context) (warnings []string) {
 	snap, name := m.snapshot(), m.msg.GetRef()
 	v := snap.VolumeByName(name)
 	for n := range snap.Nodes() {
 		if v == nil || len(v.GetAlsoOn()) > 0 || bytes.Equal(n.GetId(), v.GetNode()) || !bytes.Equal(n.GetDescription().GetVolumes()[name], v.GetId()) {
+			continue
+		}
+		if !m.mayComeFrom(n, v) {
 			continue
 		}
 		if live, _ := lookup.LiveNode(ctx, snap, m.cfg.Self, display.NodeName(n)); live != nil && live != n { // a former record of that host, whose name now means the live one
@@ -384,6 +387,15 @@ func (m *volumeMove) removeOld(ctx context.Context) (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// mayComeFrom reports whether the move can have taken v from n. A copy on another node can have the same id and newer files, if an operator
+// has chosen the leftover of an earlier move. After a lost answer, only the record of that choice tells these nodes apart.
+func (m *volumeMove) mayComeFrom(n *modelv1.Node, v *modelv1.Volume) bool {
+	if m.from != nil {
+		return bytes.Equal(n.GetId(), m.from.GetId())
+	}
+	return !bytes.Equal(n.GetId(), v.GetReplacement().GetFormerNode())
 }
 
 func (m *volumeMove) removeCopy(ctx context.Context, n *modelv1.Node, v *modelv1.Volume) error {

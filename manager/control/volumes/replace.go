@@ -49,6 +49,8 @@ type replacement struct {
 	// isChoice is true for UseVolume, whose only source need not be pinned. chosen is that source, or nil if the node lacks it.
 	isChoice bool
 	chosen   *modelv1.NodeVolume
+	// isAnswered is true if an earlier attempt of a choice has written its entry.
+	isAnswered bool
 }
 
 // ReplaceVolumes gives pinned volumes the names of others, whose data stays.
@@ -94,14 +96,19 @@ func (r *replacement) run(ctx context.Context) (kept []string, err error) {
 
 // isRecorded reports whether an earlier request has given the name to its source.
 func (r *replacement) isRecorded(snap *store.Snapshot, name string) bool {
-	v, source := snap.VolumeByName(name), r.msg.GetSources()[name]
-	switch {
-	case v.GetReplacement().GetSource() != source || !bytes.Equal(v.GetNode(), r.node.GetId()):
-		return false
-	case r.isChoice: // a later copy can have the name that the source had
-		return r.chosen == nil && source != name || store.AwaitsRename(v) && bytes.Equal(v.GetId(), r.chosen.GetId())
+	v := snap.VolumeByName(name)
+	if r.isChoice { // another copy can have had the name of the source
+		return r.isAnswered || r.isResult(v) && store.AwaitsRename(v)
 	}
-	return snap.VolumeByName(source) == nil
+	return r.isResult(v) && snap.VolumeByName(v.GetReplacement().GetSource()) == nil
+}
+
+// isResult reports whether the record v, which can be nil, has got its name from the source of the request.
+func (r *replacement) isResult(v *modelv1.Volume) bool {
+	if r.chosen != nil && !bytes.Equal(v.GetId(), r.chosen.GetId()) {
+		return false
+	}
+	return bytes.Equal(v.GetNode(), r.node.GetId()) && v.GetReplacement().GetSource() == r.msg.GetSources()[v.GetName()]
 }
 
 // begin takes the steps 1 to 3 for some names. A dry run ends before the entry.
@@ -215,7 +222,7 @@ func (r *replacement) finish(ctx context.Context) (kept []string, err error) {
 	for _, name := range r.names {
 		v, keeps := snap.VolumeByName(name), false
 		switch {
-		case v.GetReplacement().GetSource() != r.msg.GetSources()[name]:
+		case !r.isResult(v):
 			return nil, r.refuse(name, "see: ctl volume ls", "another command has changed it in the meantime")
 		case store.AwaitsRename(v) && !r.msg.GetDryRun():
 			if keeps, err = r.rename(ctx, v); err != nil {

@@ -30,6 +30,9 @@ func (r *replacement) checkUsers(snap *store.Snapshot, names []string) (awaited 
 	}
 	for t := range snap.Whole().Tasks() {
 		for name, m := range liveMounts(snap.Whole(), t, used) {
+			if !slices.Contains(names, name) && t.Node != idOf(r.node.GetId()) { // another node has its own volume with the name of a source
+				continue
+			}
 			err := r.checkUser(snap, t, name, m)
 			if _, waits := errors.AsType[stoppingTaskError](err); err != nil && !waits {
 				return err

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,6 +31,10 @@ func (s *Server) UseVolume(ctx context.Context, msg *controlv1.UseVolumeRequest)
 	r := &replacement{
 		Server: s, wording: ofChoice, called: msg, isChoice: true,
 		msg: &controlv1.ReplaceVolumesRequest{Sources: map[string]string{name: msg.GetCopy()}, Node: msg.GetNode(), HostsOff: msg.GetHostsOff()},
+	}
+	var err error
+	if r.isAnswered, err = request.IsAnswered(ctx, snap, msg); err != nil {
+		return nil, err
 	}
 	if err := r.resolve(ctx, snap); err != nil {
 		return nil, err
@@ -63,7 +68,7 @@ func (r *replacement) choose(ctx context.Context, name string) (kept []string, e
 	}
 	if snap := r.snapshot(); r.isInUse(snap, name) { // the services may run, but the node must still have the data
 		_, err := r.askRename(ctx, r.plan(snap, name), true)
-		return nil, err
+		return nil, cmp.Or(err, r.checkServices(snap, name))
 	}
 	return r.run(ctx)
 }
@@ -100,6 +105,8 @@ func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 		return r.refuse(name, list, "volume %s is anonymous, and ends with its task", source)
 	case r.chosen.GetUnused() && r.chosen.GetOptions()["device"] == "":
 		return r.refuse(name, list, "volume %s on node %s is empty, and no task has used it", source, node)
+	case source != name && isMounted(snap.Whole(), source) && !isPinnedElsewhere(snap, r.node.GetId(), source):
+		return r.refuse(name, "remove that service or its mount first; \"ctl volume ls\" names it", "a service mounts volume %s, and would get an empty volume in its place", source)
 	case pinned == nil || pinned.GetName() == name:
 	case pinned.GetName() != source || !bytes.Equal(pinned.GetNode(), r.node.GetId()):
 		return r.refuse(name, list, "volume %s on node %s is a leftover of data that is pinned as another volume", source, node)
@@ -109,6 +116,14 @@ func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 		return r.refuse(name, "try again in a minute", "volume %s is being removed or replaced", source)
 	}
 	return nil
+}
+
+// isMounted reports whether a service mounts a volume with the name, in any slot.
+func isMounted(snap *store.Snapshot, name string) bool {
+	for range mountsOf(snap, name) {
+		return true
+	}
+	return false
 }
 
 // identifyChosen gives the chosen copy an id, unless it has one. It comes after the checks, so that a refused request changes no node.
