@@ -56,6 +56,9 @@ func (c *controller) snapshotVolumes(ctx context.Context, tmpl *modelv1.TaskTemp
 	}
 	c.releaseSnapshots(ctx, c.spec.Task)
 	run := snapshotRun{controller: c, report: volumespec.SnapshotReport{Time: time.Now().UTC(), Data: map[string]string{}}}
+	if c.spec.History != nil {
+		run.report.History = c.spec.History().String()
+	}
 	if err := run.takeAll(ctx, tmpl); err != nil {
 		c.releaseSnapshots(ctx, c.spec.Task)
 		// Only the text, because withImage repeats a creation after some kinds of errors.

@@ -56,6 +56,8 @@ type Spec struct {
 	// manager has sent the data. Only the preparation and the start of a container may call it, and the data must
 	// not reach a disk. It is nil if the template is unknown.
 	ReadFile func(ctx context.Context, file id.ID) (sealed.Secret, error)
+	// History returns the id of the swarm's history that the node follows. It may be nil.
+	History func() id.ID
 	// Assigned returns the spec of any task that is assigned to this node. It may be nil.
 	Assigned func(task id.ID) (Spec, bool)
 }

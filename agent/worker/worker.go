@@ -367,8 +367,14 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
 		Pins: pinsOf(a.assignment), ReadFile: w.fileReader(t), Team: func() *modelv1.TeamSpec { return w.newestAssignment(t, a).GetTeam() },
 		MinStopGrace: func() time.Duration { return time.Duration(w.newestAssignment(t, a).GetStopGrace()) },
+		History:      w.currentHistory,
 		Assigned:     w.assignedSpec, ClusterVolumes: clusterVolumesOf(a.assignment),
 	}
+}
+
+func (w *Worker) currentHistory() id.ID {
+	history, _ := w.Position()
+	return history
 }
 
 // assignedSpec returns the specification of a task, or false if it is not assigned.

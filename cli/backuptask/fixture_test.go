@@ -32,9 +32,10 @@ type fixture struct {
 	keepDays int
 	// name is the path of the repository at the server, or "".
 	name string
-	// mismatched and data are those of the report of the agent.
+	// mismatched, data and history are those of the report of the agent.
 	mismatched []string
 	data       map[string]string
+	history    string
 
 	server     *httptest.Server
 	store      string
@@ -160,7 +161,7 @@ func (f *fixture) do(action backupspec.Action, id string, want *failure) (result
 // save makes a backup at a time after noon, and returns its id if it was stored.
 func (f *fixture) save(after time.Duration, want *failure) string {
 	f.Helper()
-	report, _ := json.Marshal(volumespec.SnapshotReport{Time: noon.Add(after), HighIDs: []uint32{100001, 100002}, Mismatched: f.mismatched, Data: f.data})
+	report, _ := json.Marshal(volumespec.SnapshotReport{Time: noon.Add(after), HighIDs: []uint32{100001, 100002}, Mismatched: f.mismatched, Data: f.data, History: f.history})
 	f.report = string(report)
 	if saved := f.do(backupspec.Save, "", want).Backups; len(saved) > 0 {
 		return saved[0].ID

@@ -1,6 +1,7 @@
 package backuptask
 
 import (
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -69,13 +70,25 @@ func TestOnlyALaterChoiceShortensTheRecordedRetention(t *testing.T) {
 func TestADrillNeitherDeletesTheBackupsOfProductionNorChangesTheirRetention(t *testing.T) {
 	f := newFixture(t)
 	production, drill := id.New().String(), id.New().String()
+	histories := map[string]string{production: id.New().String(), drill: id.New().String()}
 	save := func(data string, days int, revision uint32, after time.Duration) string {
 		f.data, f.keepDays, f.options.KeepRevision = map[string]string{f.dataDir + "/db": data}, days, revision
+		f.history = histories[data]
 		return f.save(after, nil)
 	}
 	f.wantListed(save(production, 3, 1, 0), save(drill, 2, 2, time.Hour), save(drill, 2, 2, day), save(drill, 0, 3, 2*day), save(production, 3, 1, 3*day))
 	got := f.do(backupspec.List, "", nil).Backups
-	if last := got[len(got)-1]; last.Data["db"] != production || last.Keep != "3d" || got[1].Data["db"] != drill {
-		t.Errorf("got %+v, want the id of the data in each backup, and 3d in the last one", got)
+	if last := got[len(got)-1]; last.Data["db"] != production || last.History != histories[production] || last.Keep != "3d" || got[1].Data["db"] != drill {
+		t.Errorf("got %+v, want both ids in each backup, and 3d in the last one", got)
+	}
+}
+
+func TestARestoreDeletesTheFilesThatItsBackupLacks(t *testing.T) {
+	f := newFixture(t)
+	backup := f.save(0, nil)
+	f.write(f.dataDir+"/db/wal/later", "of a service that has mounted the download")
+	f.do(backupspec.Restore, backup, nil)
+	if files, _ := filepath.Glob(f.dataDir + "/db/*"); len(files) != 1 || f.read(files[0]) != "rows" {
+		t.Errorf("got %q, want only the file of the backup", files)
 	}
 }

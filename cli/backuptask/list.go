@@ -24,6 +24,8 @@ const (
 	tagNumber = "number"
 	// tagData has VOLUME:ID, the id of the data of a volume.
 	tagData = "data"
+	// tagHistory has the id of the history of the swarm that has made the backup.
+	tagHistory = "history"
 	// tagHighID has one of the HighIDs.
 	tagHighID = "high-id"
 	// tagSpace has VOLUME:BYTES, the disk space of the files in a volume.
@@ -78,11 +80,6 @@ func (l listing) latest() backup {
 		return backup{}
 	}
 	return l.backups[len(l.backups)-1]
-}
-
-// latestOf returns the backup that [backupspec.Latest] chooses for the data.
-func (l listing) latestOf(data backupspec.Data) backupspec.Backup {
-	return backupspec.Latest(withoutTags(l.backups), data)
 }
 
 func withoutTags(backups []backup) (plain []backupspec.Backup) {
@@ -152,6 +149,9 @@ func (s snapshot) backup(dataDir string) backup {
 		if _, err := backupspec.ParseKeep(value); name == tagKeep && err == nil {
 			b.Keep = value
 		}
+		if x, err := id.Parse(value); name == tagHistory && err == nil {
+			b.History = x.String()
+		}
 		if name == tagMismatched && slices.Contains(b.Volumes, value) {
 			b.Mismatched = append(b.Mismatched, value)
 		}
@@ -200,6 +200,9 @@ func (b backup) tags() []string {
 		if data := b.Data[name]; data != "" {
 			tags = append(tags, tagData+"="+name+":"+data)
 		}
+	}
+	if b.History != "" {
+		tags = append(tags, tagHistory+"="+b.History)
 	}
 	if b.checked.isSet() {
 		tags = append(tags, b.checked.tag())

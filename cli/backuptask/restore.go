@@ -20,7 +20,7 @@ const (
 	smallestHole = 512 << 10
 )
 
-// restore fills the mounted volumes. restic keeps the parts of files that an earlier task has written.
+// restore fills the mounted volumes. restic keeps the parts of files that an earlier task has written, and deletes other files.
 func (r *run) restore(ctx context.Context, found listing) error {
 	at := slices.IndexFunc(found.backups, func(b backup) bool { return b.ID == r.task.Backup })
 	if at < 0 {
@@ -33,7 +33,7 @@ func (r *run) restore(ctx context.Context, found listing) error {
 	if err := r.prepare(ctx, found.backups[at], volumes); err != nil {
 		return err
 	}
-	args := []string{"restore", r.task.Backup + ":" + r.dataDir, "--target=" + r.dataDir, "--no-lock", "--verify", "--sparse"}
+	args := []string{"restore", r.task.Backup + ":" + r.dataDir, "--target=" + r.dataDir, "--no-lock", "--verify", "--sparse", "--delete"}
 	// A backup of live files can have other attributes, such as the labels of SELinux. No container may set those.
 	args = append(args, "--include-xattr=user.*", "--include-xattr=system.posix_acl_*", "--include-xattr=security.capability")
 	for _, name := range volumes {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,7 +35,7 @@ func (r *run) save(ctx context.Context, found listing) error {
 	if err != nil {
 		return err
 	}
-	previous, own := found.latest(), found.latestOf(next.Data)
+	previous, own := found.latest(), backupspec.Previous(withoutTags(found.backups), next.Backup)
 	keep := backupspec.Retention{Days: r.task.KeepDays, Revision: r.options.KeepRevision}.After(own)
 	next.Keep, next.KeepRevision = backupspec.FormatKeep(keep.Days), keep.Revision
 	if keep.Days != r.task.KeepDays {
@@ -90,7 +91,7 @@ func (r *run) describe(ctx context.Context) (b backup, err error) {
 		return b, err
 	}
 	b.Time, b.HighIDs, b.space = cmp.Or(r.result.Snapshot.Time, time.Now()).UTC(), r.result.Snapshot.HighIDs, map[string]int64{}
-	b.Data = backupspec.Data{}
+	b.Data, b.History = backupspec.Data{}, r.result.Snapshot.History
 	r.progress.set("counting the files")
 	for _, name := range b.Volumes {
 		if data := r.result.Snapshot.Data[filepath.Join(r.dataDir, name)]; data != "" {
@@ -133,7 +134,7 @@ func (r *run) uploadAfter(ctx context.Context, b *backup, previous backupspec.Ba
 	// Only live files can be unchanged, and they need neither a pause nor space. restic reads a copy in spite of a parent, because
 	// each file has a new ctime.
 	mayBeLive := r.result.Snapshot.Pause == 0 && r.result.Snapshot.Space == 0
-	if mayBeLive && previous.ID != "" && previous.IsOf(b.Data) {
+	if mayBeLive && previous.ID != "" && maps.Equal(previous.Data, b.Data) {
 		// If the previous backup has lost data, restic reports that as an error of the new one.
 		if err := r.upload(ctx, b, "--parent="+previous.ID); !errors.Is(err, errDamaged) || errors.Is(err, errNotWithdrawn) {
 			return err

@@ -60,8 +60,9 @@ type Backup struct {
 	ID      string    `json:"id"`
 	Time    time.Time `json:"time"`
 	Volumes []string  `json:"volumes"`
-	// Data tells which data the volumes had. Version 0.3.0 does not record it.
-	Data Data `json:"data,omitempty"`
+	// Data and History are those of [volumespec.SnapshotReport], and tell whose backup this is. Version 0.3.0 does not record them.
+	Data    Data   `json:"data,omitempty"`
+	History string `json:"history,omitempty"`
 	// Size is the number of bytes in its files.
 	Size int64 `json:"size"`
 	// HighIDs are those of [volumespec.SnapshotReport].
@@ -89,8 +90,8 @@ const ResultVersion = 1
 
 // A Result is the only line that a task prints to standard output, as JSON. Its progress goes to standard error, as text.
 type Result struct {
-	// Version is 0 on a node with version 0.3.0. Its tasks neither write nor read Data, Keep, Mismatched and MayHaveCopies, and
-	// they count the same days for all volumes and all data, unlike [Expired].
+	// Version is 0 on a node with version 0.3.0. Its tasks neither write nor read Data, History, Keep, Mismatched and MayHaveCopies,
+	// and they count the same days for all volumes and all swarms, unlike [Expired].
 	Version int `json:"version,omitempty"`
 	// Error names the cause of a failure, and Hint the next step.
 	Error string `json:"error,omitempty"`

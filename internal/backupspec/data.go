@@ -1,79 +1,81 @@
 package backupspec
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
-// Data has the ids of the data of volumes, by the name of the volume. A restore creates data with a new id, and a move keeps the id.
-// So the id tells the backups of production from those of a recovery drill, or of a lost host that has returned.
+// Several swarms can save to one repository: production, a recovery drill, and lost hosts that have returned. They all have the same
+// job, so only two ids in each backup tell them apart. The restore of a swarm changes the id of its history, and the restore of a
+// volume changes the id of its data. A swarm that changes only one of the two is still the same swarm.
+
+// Data has the ids of the data of volumes, by the name of the volume. A move keeps the id.
 type Data map[string]string
 
-// IsOf reports whether b has some of the data, and no other data in its place. If either side lacks ids, the result is true.
-func (b Backup) IsOf(data Data) bool {
-	shared := len(b.Data) == 0 || len(data) == 0
-	for volume, x := range data {
-		if saved, has := b.Data[volume]; has {
-			if saved != x {
-				return false
+// ids returns the ids that b records.
+func (b Backup) ids() []string {
+	ids := slices.Collect(maps.Values(b.Data))
+	if b.History != "" {
+		ids = append(ids, b.History)
+	}
+	return ids
+}
+
+// BySwarm groups the backups by the swarm that has made them. backups and each group have the oldest backup first, and the group with
+// the last backup is the first one. A backup without ids belongs to the swarm of the next backup with ids, or else of the previous one.
+func BySwarm(backups []Backup) (groups [][]Backup) {
+	linked := linkedIDs{}
+	var current string
+	for _, b := range backups {
+		for i, x := range b.ids() {
+			if i > 0 {
+				linked.link(x, current)
 			}
-			shared = true
+			current = x
 		}
 	}
-	return shared
-}
-
-// Latest returns the last backup of the data. If the data has none, as after a restore, it returns the last of all backups, or
-// the zero value. backups has the oldest one first.
-func Latest(backups []Backup, data Data) (latest Backup) {
-	if own := backupsOf(backups, data); len(own) > 0 {
-		backups = own
-	}
-	if len(backups) > 0 {
-		latest = backups[len(backups)-1]
-	}
-	return latest
-}
-
-func backupsOf(backups []Backup, data Data) []Backup {
-	return slices.DeleteFunc(slices.Clone(backups), func(b Backup) bool { return !b.IsOf(data) })
-}
-
-// A Pinned is the data that a swarm uses under the name of a volume.
-type Pinned struct {
-	// Data is its id, and Origin the id of the backup from which it was restored, or "".
-	Data, Origin string
-}
-
-// Candidates returns the backups that an operator can mean by "the latest", the newest first. With more than one, the operator
-// must choose. backups has the oldest one first. inUse has the volumes that the swarm saves to this repository, by name.
-//
-// The last backup of the data in use is the only candidate if no other data was saved later. Such other data can be that of a drill,
-// but it is the real data if the swarm was restored from an old backup. If the data in use has no backup, each data that was saved
-// on the recent days has a candidate.
-func Candidates(backups []Backup, inUse map[string]Pinned) (found []Backup) {
-	for i, b := range slices.Backward(backups) {
-		if !b.Holds(inUse) {
-			continue
-		}
-		if i < len(backups)-1 {
-			found = append(found, backups[len(backups)-1])
-		}
-		return append(found, b)
-	}
-	days := dayCounter{}
+	places := map[string]int{} // in groups
 	for _, b := range slices.Backward(backups) {
-		isListed := slices.ContainsFunc(found, func(later Backup) bool { return b.IsOf(later.Data) })
-		if days.age(b.date()) <= RecentDays && !isListed {
-			found = append(found, b)
+		if ids := b.ids(); len(ids) > 0 {
+			current = ids[0]
 		}
+		swarm := linked.root(current)
+		if _, isKnown := places[swarm]; !isKnown {
+			places[swarm], groups = len(groups), append(groups, nil)
+		}
+		groups[places[swarm]] = append(groups[places[swarm]], b)
 	}
-	return found
+	for _, group := range groups {
+		slices.Reverse(group)
+	}
+	return groups
 }
 
-// Holds reports whether b can be a backup of all volumes in inUse, or their origin. It is false if inUse is empty.
-func (b Backup) Holds(inUse map[string]Pinned) bool {
-	for volume, pinned := range inUse {
-		if saved := b.Data[volume]; saved != "" && saved != pinned.Data && b.ID != pinned.Origin {
-			return false
-		}
+// linkedIDs is a union-find structure. An id leads to another one of the same swarm, unless it is the root.
+type linkedIDs map[string]string
+
+func (l linkedIDs) root(x string) string {
+	for l[x] != "" {
+		x = l[x]
 	}
-	return len(inUse) > 0
+	return x
+}
+
+func (l linkedIDs) link(a, b string) {
+	if a, b = l.root(a), l.root(b); a != b {
+		l[a] = b
+	}
+}
+
+// Previous returns the last backup of the swarm that makes the backup next. If that swarm has none, as after the loss of all hosts,
+// it returns the last of all backups, or the zero value.
+func Previous(backups []Backup, next Backup) Backup {
+	all := append(slices.Clone(backups), next)
+	if own := BySwarm(all)[0]; len(own) > 1 {
+		all = own
+	}
+	if len(all) == 1 {
+		return Backup{}
+	}
+	return all[len(all)-2]
 }

@@ -41,11 +41,11 @@ func (r Retention) After(latest Backup) Retention {
 func KeepsAtLeast(a, b int) bool { return a == 0 || b != 0 && a >= b }
 
 // Expired returns the ids of the backups that are too old for [Task.KeepDays], the newest first. backups has the oldest one first,
-// and the last one is that of the run.
+// and the last one is that of the run. The backups of other swarms neither expire nor count, see [BySwarm].
 //
-// Only the days in UTC on which the data of the run was saved count. So a gap or a jump of the clock is one day, and the backups of
-// a drill neither age nor displace those of production. For a volume of the run, these are the days with a backup of that volume,
-// so its return to a job does not delete its earlier backups. The last backup of a volume, and of each data, never expires.
+// Only the days in UTC that have a backup count, so a gap or a jump of the clock is one day. For a volume of the latest backup, these
+// are the days with a backup of that volume, so its return to a job does not delete its earlier backups. On the day of a restore, each
+// data keeps its last backup. The last backup of a volume never expires.
 //
 // A backup with the wrong files for a volume never displaces one with the right files. It still stays for the usual time, because
 // it can be the only copy of the data.
@@ -53,78 +53,44 @@ func Expired(backups []Backup, keepDays int) (ids []string) {
 	if keepDays == 0 || len(backups) == 0 {
 		return nil
 	}
-	stays := map[string]bool{}
-	for _, volumesOf := range []func(Backup) []string{allVolumes, rightVolumes} {
-		own := backupsOf(backups, backups[len(backups)-1].Data)
-		for _, id := range slices.Concat(needed(own, keepDays, volumesOf), neededOfOtherData(backups, keepDays, volumesOf)) {
-			stays[id] = true
-		}
-	}
-	for _, b := range slices.Backward(backups) {
-		if !stays[b.ID] {
+	backups = BySwarm(backups)[0]
+	ofAll := needed(backups, keepDays, func(b Backup) []string { return b.Volumes })
+	ofRight := needed(backups, keepDays, func(b Backup) []string { return without(b.Volumes, b.WrongVolumes()) })
+	for i, b := range slices.Backward(backups) {
+		if !ofAll[i] && !ofRight[i] {
 			ids = append(ids, b.ID)
 		}
 	}
 	return ids
 }
 
-func allVolumes(b Backup) []string { return b.Volumes }
-
-func rightVolumes(b Backup) []string { return without(b.Volumes, b.WrongVolumes()) }
-
-// neededOfOtherData returns the ids of the backups of other data than that of the run which stay. Another swarm can still use such data.
-// So its backups stay until the run's data has been saved on more than keepDays days since the last one. If that last backup records a
-// longer retention, they stay for good.
-func neededOfOtherData(backups []Backup, keepDays int, volumesOf func(Backup) []string) (ids []string) {
-	ofRun, days := backups[len(backups)-1].Data, dayCounter{}
-	isOutdated := map[string]bool{} // by the id of the data, from its last backup on
-	for _, b := range slices.Backward(backups) {
-		isOwn, isLast, hasOutdated := b.IsOf(ofRun), false, false
-		for _, volume := range volumesOf(b) {
-			data := b.Data[volume]
-			if _, seen := isOutdated[data]; !seen {
-				recorded, err := ParseKeep(b.Keep)
-				isLast, isOutdated[data] = true, len(days) > keepDays && err == nil && KeepsAtLeast(keepDays, recorded)
-			}
-			hasOutdated = hasOutdated || isOutdated[data]
-		}
-		if isOwn {
-			days.age(b.date())
-		} else if len(volumesOf(b)) > 0 && (isLast || !hasOutdated) {
-			ids = append(ids, b.ID)
-		}
-	}
-	return ids
-}
-
-// needed returns the ids of the backups of one data that the retention keeps, if only the volumes that volumesOf returns count.
-func needed(backups []Backup, keepDays int, volumesOf func(Backup) []string) (ids []string) {
+// needed reports for each backup whether the retention keeps it, if only the volumes that volumesOf returns count.
+func needed(backups []Backup, keepDays int, volumesOf func(Backup) []string) []bool {
+	type dataOfDay struct{ data, date string }
+	stays := make([]bool, len(backups))
 	allDays, daysOf := dayCounter{}, map[string]dayCounter{}
 	for _, volume := range backups[len(backups)-1].Volumes {
 		daysOf[volume] = dayCounter{}
 	}
-	nextDate := map[string]string{} // of the following backup, by volume
-	for _, b := range slices.Backward(backups) {
-		date := b.date()
+	next := map[string]dataOfDay{} // of the following backup, by volume
+	for i, b := range slices.Backward(backups) {
+		date := b.Time.UTC().Format(time.DateOnly)
 		isNeeded := allDays.age(date) <= RecentDays
 		for _, volume := range volumesOf(b) {
 			days, isSaved := daysOf[volume]
 			if !isSaved {
 				days = allDays
 			}
-			age := days.age(date)
-			isLast, isDaily := nextDate[volume] == "", nextDate[volume] != date && age <= keepDays
-			isNeeded = isNeeded || isLast || isDaily || age <= RecentDays
-			nextDate[volume] = date
+			age, this := days.age(date), dataOfDay{b.Data[volume], date}
+			following, isFollowed := next[volume]
+			isDaily := following != this && age <= keepDays
+			isNeeded = isNeeded || !isFollowed || isDaily || age <= RecentDays
+			next[volume] = this
 		}
-		if isNeeded {
-			ids = append(ids, b.ID)
-		}
+		stays[i] = isNeeded
 	}
-	return ids
+	return stays
 }
-
-func (b Backup) date() string { return b.Time.UTC().Format(time.DateOnly) }
 
 // A dayCounter numbers dates in the order in which it sees them.
 type dayCounter map[string]int

@@ -49,6 +49,8 @@ type SnapshotReport struct {
 	HighIDs []uint32 `json:"high_ids,omitempty"`
 	// Mismatched has the targets of the mounts whose snapshots come from a command, and do not share a file with their volume.
 	Mismatched []string `json:"mismatched,omitempty"`
-	// Data has the id of the data of each volume, by the target of its mount. Version 0.3.0 does not report it.
-	Data map[string]string `json:"data,omitempty"`
+	// Data has the id of the data of each volume, by the target of its mount. History is the id of the swarm's history, which a restore
+	// of the swarm changes. Version 0.3.0 reports neither.
+	Data    map[string]string `json:"data,omitempty"`
+	History string            `json:"history,omitempty"`
 }

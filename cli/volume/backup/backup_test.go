@@ -78,7 +78,7 @@ func TestARestoreListsTheLatestBackupsOfDifferentData(t *testing.T) {
 	var out strings.Builder
 	r := restore{
 		repository: &repository{api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)},
-		volumes:    []string{"db"}, inUse: map[string]backupspec.Pinned{"db": {Data: "p"}},
+		volumes:    []string{"db"}, inUse: backupspec.InUse{Data: backupspec.Data{"db": "p"}},
 	}
 	backups := []backupspec.Backup{{ID: "a", Volumes: r.volumes, Data: backupspec.Data{"db": "p"}}, {ID: "b", Volumes: r.volumes, Data: backupspec.Data{"db": "d"}}}
 	_, err := r.choose(backups, "")
@@ -93,13 +93,13 @@ func TestARestoreListsTheLatestBackupsOfDifferentData(t *testing.T) {
 
 func TestAListingTellsWhichBackupsHaveTheDataInUse(t *testing.T) {
 	t.Parallel()
-	inUse := map[string]backupspec.Pinned{"db": {Data: "p", Origin: "a"}}
+	inUse := backupspec.InUse{Data: backupspec.Data{"db": "p"}, Origins: map[string]string{"db": "a"}, IsSaved: true}
 	for want, b := range map[string]backupspec.Backup{
 		"restored": {ID: "a", Data: backupspec.Data{"db": "o"}}, "no": {ID: "b", Data: backupspec.Data{"db": "o"}},
 		"yes": {ID: "c", Data: backupspec.Data{"db": "p"}}, "": {ID: "d"},
 	} {
-		if got := inUseText(b, inUse); got != want || inUseText(b, nil) != "" {
-			t.Errorf("%+v: got %q, want %q, and nothing in a swarm without a job", b, got, want)
+		if got := inUseText(b, inUse); got != want || inUseText(b, backupspec.InUse{}) != "" {
+			t.Errorf("%+v: got %q, want %q, and nothing in a swarm without the volume", b, got, want)
 		}
 	}
 }

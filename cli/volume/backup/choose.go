@@ -36,17 +36,14 @@ func (r *repository) pinnedVolumes(ctx context.Context, volumes []string) (map[s
 	return pinned, nil
 }
 
-// dataInUse returns the data of those of the volumes that this swarm saves to the repository. A swarm that only reads the repository,
-// for example to refresh a staging database, has none.
-func (r *repository) dataInUse(ctx context.Context, volumes []string) (map[string]backupspec.Pinned, error) {
-	job := r.scheduledJob().GetTemplate()
-	if backupspec.TaskOf(job).Repository != r.location {
-		return nil, nil
-	}
+// dataInUse returns what the swarm uses under the names of the volumes.
+func (r *repository) dataInUse(ctx context.Context, volumes []string) (backupspec.InUse, error) {
+	saved := backupspec.TaskOf(r.scheduledJob().GetTemplate()).Repository
+	short := strings.NewReplacer("s3:https://", "s3:") // restic accepts both forms
+	inUse := backupspec.InUse{Data: backupspec.Data{}, Origins: map[string]string{}, IsSaved: short.Replace(saved) == short.Replace(r.location)}
 	pinned, err := r.pinnedVolumes(ctx, volumes)
-	inUse := map[string]backupspec.Pinned{}
 	for name, v := range pinned {
-		inUse[name] = backupspec.Pinned{Data: formatter.ID(v.GetVolume().GetId()), Origin: v.GetVolume().GetOrigin().GetBackup()}
+		inUse.Data[name], inUse.Origins[name] = formatter.ID(v.GetVolume().GetId()), v.GetVolume().GetOrigin().GetBackup()
 	}
 	return inUse, err
 }
@@ -86,9 +83,9 @@ func (r *restore) describe(b backupspec.Backup) string {
 		return text + ", from which the data in use was restored."
 	case data == "":
 		return text + "."
-	case b.Holds(r.inUse):
+	case r.inUse.Has(b):
 		return text + " of the data in use."
-	case len(r.inUse) > 0:
+	case len(r.inUse.Data) > 0:
 		return text + " of data " + data + ", which is not in use."
 	default:
 		return text + " of data " + data + "."
@@ -96,8 +93,8 @@ func (r *restore) describe(b backupspec.Backup) string {
 }
 
 // isOrigin reports whether data in use was restored from b.
-func isOrigin(b backupspec.Backup, inUse map[string]backupspec.Pinned) bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(inUse)), func(p backupspec.Pinned) bool { return p.Origin == b.ID })
+func isOrigin(b backupspec.Backup, inUse backupspec.InUse) bool {
+	return slices.Contains(slices.Collect(maps.Values(inUse.Origins)), b.ID)
 }
 
 // dataOf returns the short ids of the data of some volumes in a backup, or "" if the backup does not record them.

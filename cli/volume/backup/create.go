@@ -98,10 +98,12 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 	if err != nil {
 		return p, r.explainForeignLogin(ctx, err)
 	}
-	if found.Version == 0 { // the run will treat all backups as its own
-		data = nil
+	cluster, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+	if err != nil {
+		return p, err
 	}
-	chosen, note := r.withRetention(p, backupspec.Latest(found.Backups, data))
+	next := backupspec.Backup{Data: data, History: formatter.ID(cluster.GetCluster().GetHistory())}
+	chosen, note := r.withRetention(p, backupspec.Previous(found.Backups, next))
 	if job, err = r.planJob(chosen); err != nil {
 		return p, err
 	}
@@ -111,12 +113,13 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 			return p, err
 		}
 	}
-	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), data, found, note)
+	return chosen, r.confirmRun(ctx, c, job.GetTemplate(), next, found, note)
 }
 
 // confirmRun says what the first run of a job does to the backups that were found, and asks where that can be a mistake. A job asks
-// before it adds to the backups of another: in a new swarm, an empty database would become the latest backup.
-func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, data backupspec.Data, found backupspec.Result, note string) error {
+// before it adds to the backups of another: in a new swarm, an empty database would become the latest backup. next has the ids
+// that the run will record.
+func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, next backupspec.Backup, found backupspec.Result, note string) error {
 	for _, name := range volumesOf(job) {
 		m := mountOf(job, name)
 		if found.Version == 0 && m.GetVolumeSnapshot().GetMethod() == volumespec.SnapshotCommand && !isAccepted(job, m) {
@@ -139,8 +142,8 @@ func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv
 	if note != "" {
 		s.Info("%s", note)
 	}
-	deletion := describeDeletion(job, data, found.Backups, s.Now())
-	if !isNewHere && backupspec.KeepsAtLeast(days, appliedDays(oldJob, backupspec.Latest(found.Backups, data))) { // the job would delete these backups anyway
+	deletion := describeDeletion(job, next, found.Backups, s.Now())
+	if !isNewHere && backupspec.KeepsAtLeast(days, appliedDays(oldJob, backupspec.Previous(found.Backups, next))) { // the job would delete these backups anyway
 		deletion = ""
 	}
 	if deletion != "" {

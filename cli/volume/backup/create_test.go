@@ -187,7 +187,7 @@ func TestNoDefaultShortensTheRetentionOfARepository(t *testing.T) {
 			job = templateLike(nil)
 			job.Container.Args = tt.old.Args()
 		}
-		if got := chooseRetention(tt.flag, job, location, backupspec.Latest(tt.backups, nil)); backupspec.FormatKeep(got.days) != tt.want || (got.note != "") != tt.hasNote {
+		if got := chooseRetention(tt.flag, job, location, backupspec.Previous(tt.backups, backupspec.Backup{})); backupspec.FormatKeep(got.days) != tt.want || (got.note != "") != tt.hasNote {
 			t.Errorf("%s: got %+v, want %s, with a note: %v", name, got, tt.want, tt.hasNote)
 		}
 	}
@@ -213,13 +213,13 @@ func TestOnlyTheFlagLetsAnOutdatedJobDeleteMore(t *testing.T) {
 		r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{old}, api: conn.New(s.WithDefaults(), nil)}
 		c := commandLine(t, create(nil), tt.line)
 		p, _ := parsePolicy(c)
-		p, note := r.withRetention(p, backupspec.Latest(backups, nil))
+		p, note := r.withRetention(p, backupspec.Previous(backups, backupspec.Backup{}))
 		planned, _ := r.planJob(p)
 		job := planned.GetTemplate()
-		if days, applied := backupspec.TaskOf(job).KeepDays, appliedDays(job, backupspec.Latest(backups, nil)); days != tt.want || applied != tt.want || job.GetContainer().GetEnv()[0] != "TZ=UTC" {
+		if days, applied := backupspec.TaskOf(job).KeepDays, appliedDays(job, backupspec.Previous(backups, backupspec.Backup{})); days != tt.want || applied != tt.want || job.GetContainer().GetEnv()[0] != "TZ=UTC" {
 			t.Errorf("%+v: got a job that applies %d days: %v", tt, applied, job)
 		}
-		err := r.confirmRun(t.Context(), c, job, nil, backupspec.Result{Version: backupspec.ResultVersion, Backups: backups}, note)
+		err := r.confirmRun(t.Context(), c, job, backupspec.Backup{}, backupspec.Result{Version: backupspec.ResultVersion, Backups: backups}, note)
 		if err != nil || !strings.Contains(out.String(), tt.says) || tt.says == "" && out.Len() > 0 {
 			t.Errorf("%+v: got %q, %v", tt, &out, err)
 		}
@@ -252,7 +252,7 @@ func TestAShorterKeepCountsItsDeletionsAndAsksOnlyOnATerminal(t *testing.T) {
 		r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(s.WithDefaults(), nil)}
 		job, _ := changed(t, r.scheduledJob(), tt.line)
 		found := backupspec.Result{Version: backupspec.ResultVersion, Backups: dailyBackups(100, "90d")}
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), nil, found, "")
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Backup{}, found, "")
 		if out.String() != tt.want || (err != nil) != tt.isRefused {
 			t.Errorf("%s with the answer %q: got %q, %v; want %q, refused: %v", tt.line, tt.answer, &out, err, tt.want, tt.isRefused)
 		}
@@ -269,7 +269,7 @@ func TestAVolumeReturnsToItsJobOnlyOnANodeThatKeepsItsBackups(t *testing.T) {
 		want    string
 	}{{"uploads", 0, "older version"}, {"--keep all uploads", 0, "ok"}, {"photos", 0, "ok"}, {"uploads", backupspec.ResultVersion, "ok"}} {
 		job, _ := changed(t, r.scheduledJob(), tt.line)
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), nil, backupspec.Result{Version: tt.version, Backups: backups}, "")
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Backup{}, backupspec.Result{Version: tt.version, Backups: backups}, "")
 		expect(t, tt.line, "ok", err, tt.want)
 	}
 }
@@ -283,7 +283,7 @@ func TestCreateWarnsIfTheNodeDoesNotCompareTheArchive(t *testing.T) {
 	}{{byCommand, 0, true}, {byCommand, backupspec.ResultVersion, false}, {byFreeze, 0, false}} {
 		var out strings.Builder
 		r := repository{name: "db", location: location, api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), "db"), storedJob(t, tt.mounts).GetTemplate(), nil, backupspec.Result{Version: tt.version}, "")
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), "db"), storedJob(t, tt.mounts).GetTemplate(), backupspec.Backup{}, backupspec.Result{Version: tt.version}, "")
 		if err != nil || strings.Contains(out.String(), "older version") != tt.warns {
 			t.Errorf("%+v: got %q, %v", tt, &out, err)
 		}
@@ -309,7 +309,7 @@ func TestAJoiningVolumeWithEarlierBackupsWarnsAndAsksOnATerminal(t *testing.T) {
 		job, _ := changed(t, r.scheduledJob(), tt.line)
 		found := backupspec.Result{Version: backupspec.ResultVersion, Backups: dailyBackups(3, "90d")}
 		found.Backups[0].Volumes = []string{"db", "uploads"}
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), nil, found, "")
+		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Backup{}, found, "")
 		if strings.Contains(out.String(), warning) != tt.warns || (err != nil) != tt.isRefused {
 			t.Errorf("%s: got %q, %v; want a warning: %v, refused: %v", tt.line, &out, err, tt.warns, tt.isRefused)
 		}

@@ -25,7 +25,7 @@ var table = formatter.Table{
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.ID}}"}, {Text: "{{.Time}}"}, {Text: "{{.Age}}", DropOrder: 2}, {Text: "{{.Size}}"}, {Text: "{{.Volumes}}", DropOrder: 1},
-		{Text: "{{.Data}}", OnlyWith: "Data"}, {Text: "{{.InUse}}", OnlyWith: "Data"},
+		{Text: "{{.Data}}", OnlyWith: "Data"}, {Text: "{{.InUse}}", OnlyWith: "InUse"},
 	},
 	Quiet: "ID",
 }
@@ -89,13 +89,13 @@ func (r *repository) listingNode(ctx context.Context, named string) ([]byte, err
 }
 
 // inUseText tells whether a backup has the data in use, or that data was restored from the backup. It is empty if the backup or the swarm cannot tell.
-func inUseText(b backupspec.Backup, inUse map[string]backupspec.Pinned) string {
+func inUseText(b backupspec.Backup, inUse backupspec.InUse) string {
 	switch {
-	case len(b.Data) == 0 || len(inUse) == 0:
-		return ""
 	case isOrigin(b, inUse):
 		return "restored"
-	case b.Holds(inUse):
+	case len(b.Data) == 0 || len(inUse.Data) == 0:
+		return ""
+	case inUse.Has(b):
 		return "yes"
 	}
 	return "no"

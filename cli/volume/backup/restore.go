@@ -77,7 +77,7 @@ type restore struct {
 	hostsOff []string
 	node     *modelv1.Node
 	// inUse is the result of dataInUse.
-	inUse  map[string]backupspec.Pinned
+	inUse  backupspec.InUse
 	backup backupspec.Backup
 }
 

@@ -22,7 +22,7 @@ type retention struct {
 	note string
 }
 
-// chooseRetention returns the retention of a job whose data has the latest backup, which can be the zero value.
+// chooseRetention returns the retention of a job whose swarm has made the latest backup, which can be the zero value.
 // flag is the value of --keep, or nil. job is the template of the job before the command, or nil.
 // Without the flag, the result deletes no backup that its own job would have kept.
 func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, latest backupspec.Backup) retention {
@@ -51,7 +51,7 @@ func chooseRetention(flag *int, job *modelv1.TaskTemplate, location string, late
 	return retention{days, fmt.Sprintf("The job takes --keep %s from the latest backup.", backupspec.FormatKeep(days))}
 }
 
-// appliedDays returns the retention that the next run of a job applies if its data has the latest backup.
+// appliedDays returns the retention that the next run of a job applies if its swarm has made the latest backup.
 func appliedDays(job *modelv1.TaskTemplate, latest backupspec.Backup) int {
 	own := backupspec.Retention{Days: backupspec.TaskOf(job).KeepDays, Revision: backupspec.OptionsOf(job).KeepRevision}
 	return own.After(latest).Days
@@ -69,10 +69,10 @@ func (r *repository) withRetention(p policy, latest backupspec.Backup) (chosen p
 	return p, keep.note
 }
 
-// describeDeletion says which backups the next run of a job with the data deletes, or returns "".
-func describeDeletion(job *modelv1.TaskTemplate, data backupspec.Data, backups []backupspec.Backup, now time.Time) string {
+// describeDeletion says which backups the next run of a job deletes, or returns "". next has the ids that the run will record.
+func describeDeletion(job *modelv1.TaskTemplate, next backupspec.Backup, backups []backupspec.Backup, now time.Time) string {
 	days := backupspec.TaskOf(job).KeepDays
-	next := backupspec.Backup{Time: now, Data: data, Volumes: slices.Sorted(maps.Keys(sourcesOf(job)))}
+	next.Time, next.Volumes = now, slices.Sorted(maps.Keys(sourcesOf(job)))
 	expired := backupspec.Expired(append(slices.Clone(backups), next), days)
 	if len(expired) == 0 {
 		return ""
