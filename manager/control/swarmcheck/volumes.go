@@ -57,8 +57,9 @@ func repositoryName(snap *store.Snapshot, job *modelv1.Service) string {
 // wronglySavedVolumes finds the volumes in whose place a job saves the files of another one. It also finds those that have a second,
 // sound job, because a restore can choose either.
 func wronglySavedVolumes(snap *store.Snapshot) (found weaknesses) {
+	commands := volumes.NewCommandChecker(snap)
 	for job := range snap.Services() {
-		names := volumes.WronglySaved(snap, job, job.GetTarget())
+		names := commands.WronglySaved(job, job.GetTarget())
 		if len(names) == 0 || job.GetRemoving() {
 			continue
 		}

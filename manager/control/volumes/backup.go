@@ -23,7 +23,7 @@ const overdueRuns = 2
 // of the caller's teams counts, but has no name. Beside a job with the backup image, others do not count: they may only read.
 func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 	all, whole := make(map[string]*controlv1.VolumeBackup), snap.Whole()
-	ofImage := make(map[string]*controlv1.VolumeBackup)
+	ofImage, commands := make(map[string]*controlv1.VolumeBackup), NewCommandChecker(whole)
 	for job := range whole.Services() {
 		names := snapshotsOf(whole, job, job.GetTarget())
 		if len(names) == 0 || job.GetRemoving() {
@@ -32,7 +32,7 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 		run := servicemode.LastCompleted(job)
 		saved := snapshotsOf(whole, job, run.GetRevision())
 		overdue := job.GetSpec().GetSchedule() == nil || servicespec.MissedRuns(job, snap.Now()) >= overdueRuns
-		wrong := slices.Concat(WronglySaved(whole, job, job.GetTarget()), WronglySaved(whole, job, run.GetRevision()))
+		wrong := slices.Concat(commands.WronglySaved(job, job.GetTarget()), commands.WronglySaved(job, run.GetRevision()))
 		found := all
 		if backupspec.HasImage(whole.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate()) {
 			found = ofImage

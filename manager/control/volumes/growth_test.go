@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -32,6 +33,8 @@ type layout struct {
 	source, volume string
 	// follows omits the option pin, and oneService gives all volumes to the slots of one service.
 	follows, oneService, silentNodes bool
+	// sharedCommand gives each backup job a second volume, and one command for both.
+	sharedCommand bool
 }
 
 var layouts = []layout{
@@ -40,6 +43,7 @@ var layouts = []layout{
 	{name: "service in the name", source: "{{.Service.Name}}-data", volume: "s#-data"},
 	{name: "slot first, without the option", source: "{{.Task.Slot}}-s#", volume: "1-s#", follows: true},
 	{name: "slots of one service", source: "db-{{.Task.Slot}}", volume: "db-#", oneService: true},
+	{name: "jobs with one command for two volumes", source: "s#-data", volume: "s#-data", sharedCommand: true},
 }
 
 // A largeSwarm has ten nodes and many pinned volumes. For each of them it has a task, a backup job, an old copy with an ended
@@ -126,6 +130,13 @@ func (s *largeSwarm) addVolume(i int, service id.ID, slot uint64) {
 	job.Spec.Name = numbered("backup#", i)
 	job.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: name, Target: "/data", ReadOnly: true,
 		VolumeSnapshot: &modelv1.VolumeSnapshot{Method: volumespec.SnapshotFreeze}}}
+	if c := job.GetTemplate().GetContainer(); s.sharedCommand {
+		c.Image, c.Args, c.Mounts = backupspec.Image, []string{"save", "--repository=s3:a.test/ops"}, nil
+		for _, source := range []string{name, name + "-wal"} {
+			c.Mounts = append(c.Mounts, &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: source, Target: "/data/" + source, ReadOnly: true,
+				VolumeSnapshot: &modelv1.VolumeSnapshot{Method: volumespec.SnapshotCommand, Command: []string{"dump"}}})
+		}
+	}
 	s.put(job)
 }
 
