@@ -129,6 +129,9 @@ func (h *snapshotHost) showsFiles() {
 		if report.Pause > 0 != (method == byFreeze) || !slices.Equal(report.HighIDs, []uint32{100001}) {
 			h.t.Errorf("%v: report %+v, want the owner, and a pause only for a freeze", method, report)
 		}
+		if len(report.Data) != 1 || report.Data["/v"] != h.pin.ID.String() {
+			h.t.Errorf("%v: report %+v, want the data %s at /v", method, report, h.pin.ID)
+		}
 	}
 }
 

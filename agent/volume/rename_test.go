@@ -2,6 +2,7 @@ package volume
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,12 +59,15 @@ func TestARefusedOrPreparedRenameChangesNothing(t *testing.T) {
 	t.Parallel()
 	type request = dispatchv1.RenameVolumeRequest
 	for want, change := range map[string]func(*testing.T, *Manager, *request){
-		"<nil>":              func(_ *testing.T, _ *Manager, r *request) { r.Prepare, r.Id = true, nil },
-		"other data":         func(_ *testing.T, _ *Manager, r *request) { r.Id = id.New().Bytes() },
-		"different names":    func(_ *testing.T, _ *Manager, r *request) { r.KeepAs = "db" },
-		"a path":             func(_ *testing.T, _ *Manager, r *request) { r.KeepAs = "a/b" },
-		"no such file":       func(_ *testing.T, _ *Manager, r *request) { r.Source = "none" },
-		"another volume has": func(t *testing.T, m *Manager, _ *request) { must(t, m.create("before", record{})) },
+		"<nil>":               func(_ *testing.T, _ *Manager, r *request) { r.Prepare, r.Id = true, nil },
+		"other data":          func(_ *testing.T, _ *Manager, r *request) { r.Id = id.New().Bytes() },
+		"a third name":        func(_ *testing.T, _ *Manager, r *request) { r.KeepAs = "db" },
+		"name for the former": func(_ *testing.T, _ *Manager, r *request) { r.KeepAs = "restored" },
+		"want an id":          func(_ *testing.T, _ *Manager, r *request) { r.Id = nil },
+		"db has other data":   func(_ *testing.T, _ *Manager, r *request) { r.Source = "db" },
+		"a path":              func(_ *testing.T, _ *Manager, r *request) { r.KeepAs = "a/b" },
+		"no such file":        func(_ *testing.T, _ *Manager, r *request) { r.Source = "none" },
+		"another volume has":  func(t *testing.T, m *Manager, _ *request) { must(t, m.create("before", record{})) },
 		"its options": func(t *testing.T, m *Manager, _ *request) {
 			must(t, m.write("db", record{Options: map[string]string{"type": "tmpfs", "device": "tmpfs"}}))
 		},
@@ -84,5 +88,61 @@ func TestARefusedOrPreparedRenameChangesNothing(t *testing.T) {
 				t.Error("a volume was renamed")
 			}
 		})
+	}
+}
+
+func TestARenameToTheSameNameOnlyMarksTheData(t *testing.T) {
+	t.Parallel()
+	m, req := toRename(t)
+	req.Name, req.Origin = "restored", testOrigin("a")
+	for _, prepare := range []bool{true, false, false} {
+		req.Prepare = prepare
+		if resp, err := m.Rename(t.Context(), req); err != nil || resp.GetKept() {
+			t.Fatalf("got %v, %v; want no kept data", resp, err)
+		}
+		if v := described(t, m, "restored"); bytes.Equal(v.GetCopy(), req.GetId()) == prepare || (v.GetOrigin() == nil) != prepare {
+			t.Errorf("prepare %t: got %v, want the mark and the origin only after the real request", prepare, v)
+		}
+	}
+	if !exists(m.path("restored", dataDir, "restored")) || exists(m.path("before")) {
+		t.Error("the data was renamed")
+	}
+	if _, err := m.Remove(t.Context(), &dispatchv1.RemoveVolumeRequest{Name: "restored"}); !strings.Contains(fmt.Sprint(err), "in the meantime") {
+		t.Errorf("a removal from before the choice: got %v, want a refusal", err)
+	}
+}
+
+// A move leaves its old copy if the node is silent. That copy has the id of the moved data, and can meet it on one node.
+func TestARenameTellsTwoCopiesWithOneIDApart(t *testing.T) {
+	t.Parallel()
+	for name, earlier := range map[string]func(*Manager) error{
+		"nothing":            func(*Manager) error { return nil },
+		"one of two renames": func(m *Manager) error { return m.keepAs("db", "before") },
+	} {
+		m, req := toRename(t)
+		r, err := m.read("restored")
+		must(t, errors.Join(err, m.write("db", r), earlier(m)))
+		for range 2 {
+			if resp, err := m.Rename(t.Context(), req); err != nil || !resp.GetKept() {
+				t.Fatalf("%s: got %v, %v; want kept data", name, resp, err)
+			}
+			if !exists(m.path("db", dataDir, "restored")) || !exists(m.path("before", dataDir, "db")) {
+				t.Errorf("%s: the source lacks the name, or the other copy is lost", name)
+			}
+		}
+	}
+}
+
+func TestLostDataGetsNoName(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"db", "restored"} {
+		for _, prepare := range []bool{true, false} {
+			m, req := toRename(t)
+			req.Name, req.Prepare = name, prepare
+			must(t, os.RemoveAll(m.path("restored", dataDir)))
+			if _, err := m.Rename(t.Context(), req); !strings.Contains(fmt.Sprint(err), "volume restored has lost its data") || !exists(m.path("db", dataDir, "db")) {
+				t.Errorf("as %s, prepare %t: got %v, want a refusal that leaves the volume db alone", name, prepare, err)
+			}
+		}
 	}
 }
