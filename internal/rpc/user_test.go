@@ -69,6 +69,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateClusterVolume": operators, "Control/UpdateClusterVolume": operators, "Control/RemoveClusterVolume": operators,
 	"Control/DetachClusterVolume": operators, "Control/ListClusterVolumes": viewers, "Control/GetClusterVolume": viewers,
 	"Control/ReplaceVolumes": operators,
+	"Control/UseVolume":      operators,
 	"Control/LoadImage":      operators,
 
 	"Control/RotateSecret": suppliers, "Control/GetSecretRotation": suppliers,

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -141,7 +142,7 @@ func TestTheMethodsForOtherVolumesRefuseAClusterVolume(t *testing.T) {
 			"ctl volume detach data":  try(w, w.UnpinVolume, ref("data")),
 			"follows its task":        try(w, w.MoveVolume, ref("data"), `node: "dev02"`),
 			"choose another name":     try(w, w.CreateVolume, `name: "data"`),
-			"under another name":      try(w, w.ReplaceVolumes, `sources {key: "data" value: "copy"} node: "dev02"`),
+			"with --as NAME":          try(w, w.ReplaceVolumes, `sources {key: "data" value: "copy"} node: "dev02"`),
 			"type=cluster":            w.service("web", mount("VOLUME", "data", "")),
 			"its storage system":      w.service("backup", "spec {replicated_job {}}", mount("VOLUME", "data", "volume_snapshot {method: METHOD_FREEZE}")),
 		} {
@@ -149,6 +150,16 @@ func TestTheMethodsForOtherVolumesRefuseAClusterVolume(t *testing.T) {
 		}
 		if got := get(w, w.ListVolumes).GetVolumes(); len(got) > 0 {
 			w.Errorf("got %v, want nothing for a prune", got)
+		}
+	})
+}
+
+func TestAClusterVolumeIsNeitherACopyNorGetsOne(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.must(w.volume("data", ""))
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
+		for _, names := range []string{`copy: "data" name: "data"`, `copy: "old" name: "data"`, `copy: "data" name: "new"`} {
+			w.refused(try(w, w.UseVolume, names, `node: "dev02"`), "is a cluster volume", "use the copy under another name")
 		}
 	})
 }

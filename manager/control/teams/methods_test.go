@@ -57,6 +57,7 @@ var openMethods = map[string]string{
 	"ListClusterVolumes": "", "GetClusterVolume": `ref: "shop_disk"`,
 	"RunService":     `ref: "shop_web" image: "alpine" share_volumes: true`,
 	"ReplaceVolumes": `sources {key: "shop_new" value: "shop_idle"} node: "dev02"`,
+	"UseVolume":      `copy: "shop_idle" name: "shop_new" node: "dev02"`,
 }
 
 // TestNoMethodShowsOrChangesAnotherTeam sends each request to two swarms, of which only one has the team bank.
@@ -65,7 +66,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
 		w.clusterVolume("shop_disk")
@@ -140,7 +141,7 @@ func (w *world) populate(team string) {
 	for v := range w.Snapshot().Volumes() {
 		pins[v.GetName()] = v.GetId()
 	}
-	w.describe(2, 4, pins)
+	w.describe(2, max(4, w.Snapshot().FeatureLevel()), pins)
 	w.Settle(nil)
 }
 

@@ -52,6 +52,39 @@ func TestATeamRestoresOnlyItsOwnVolumes(t *testing.T) {
 	})
 }
 
+func TestATeamChoosesOnlyAmongItsOwnCopies(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
+		w.populate("shop")
+		w.populate("bank")
+		w.describe(1, 6, nil)
+		w.volumes[1] = append(w.volumes[1], &modelv1.NodeVolume{Name: "shop_old", Id: swarmtest.Num(90).Bytes()})
+		both, err := w.ForTeams(w.Ctx(), []string{"shop", "bank"}, false)
+		w.must(both, err)
+		use := func(s any, name, source, node string) error {
+			_, err := s.(controlv1.ControlServer).UseVolume(w.Ctx(), &controlv1.UseVolumeRequest{RequestId: swarmtest.NewRequestID(), Name: name, Copy: source, Node: node})
+			return err
+		}
+		shop := w.as("shop")
+		w.WantRefusal(use(shop, "shop_db", "bank_idle", "dev02"), errdefs.IsPermissionDenied, "belongs to no team", "")
+		w.WantRefusal(use(shop, "bank_data", "bank_data", "dev02"), errdefs.IsPermissionDenied, "belongs to no team", "")
+		w.WantRefusal(use(shop, "db", "shop_idle", "dev02"), errdefs.IsPermissionDenied, "belongs to no team", "")
+		w.WantRefusal(use(both, "shop_db", "bank_idle", "dev02"), errdefs.IsPermissionDenied, "belongs to another team", "")
+		w.WantRefusal(use(shop, "shop_db", "shop_old", "dev01"), errdefs.IsPermissionDenied, "does not satisfy", "")
+
+		w.must(w.service(w.Server, "reader", `template {container {mounts {type: MOUNT_TYPE_VOLUME target: "/data" source: "shop_read"}}}`))
+		w.Settle(nil)
+		err = use(shop, "shop_read", "shop_idle", "dev02")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "a service outside of the team", "ask an admin")
+		if strings.Contains(fmt.Sprint(err), "reader") {
+			w.Errorf("the refusal names a service outside of the team: %v", err)
+		}
+		w.must(nil, use(shop, "shop_db", "shop_idle", "dev02"))
+		w.must(nil, use(shop, "shop_data", "shop_data", "dev02"))
+	})
+}
+
 // The command of a snapshot runs in another container. Admission needs a check for it as soon as a role breaks this rule.
 func TestEachRoleThatCanSetTheCommandOfASnapshotMayExec(t *testing.T) {
 	t.Parallel()

@@ -2,6 +2,7 @@ package volumes_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,11 +30,13 @@ type restoreWorld struct {
 	pinWorld
 	// step runs before and after each request to rename. Its error is the answer.
 	step func() error
+	// level is the feature level that the nodes report.
+	level uint32
 }
 
 func inRestoreWorld(t *testing.T, f func(*restoreWorld)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &restoreWorld{pinWorld: newPinWorld(t), step: func() error { return nil }}
+		w := &restoreWorld{pinWorld: newPinWorld(t), step: func() error { return nil }, level: featurelevel.Fifth}
 		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		w.SetCallNode(w.call)
 		w.report(1)
@@ -55,7 +58,7 @@ func (w *restoreWorld) add(x byte, name string, n byte) {
 func (w *restoreWorld) report(n byte) {
 	before := w.Raft.Before
 	w.Raft.Before = nil
-	d := &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), FeatureLevel: featurelevel.Fifth, WireguardKey: []byte{n}, Volumes: map[string][]byte{}}
+	d := &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), FeatureLevel: w.level, WireguardKey: []byte{n}, Volumes: map[string][]byte{}}
 	for _, v := range w.nodes[n] {
 		d.Volumes[v.GetName()] = v.GetId()
 	}
@@ -75,7 +78,10 @@ func (w *restoreWorld) joinWith(x byte) {
 func (w *restoreWorld) call(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 	if r, creates := req.(*dispatchv1.CreateVolumeRequest); creates {
 		for _, v := range w.nodes[node[15]] {
-			if v.GetName() == r.GetName() { // the data keeps its id
+			if v.GetName() == r.GetName() {
+				if len(v.GetId()) == 0 { // other data keeps its id
+					v.Id = r.GetId()
+				}
 				resp.(*dispatchv1.CreateVolumeResponse).Volume = v
 				return nil
 			}
@@ -88,19 +94,31 @@ func (w *restoreWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Str
 	if err := w.step(); err != nil {
 		return err
 	}
-	for _, v := range w.nodes[node[15]] {
-		name := v.GetName()
-		if bytes.Equal(v.GetId(), r.GetId()) {
-			name = r.GetName()
-		} else if name == r.GetName() || name == r.GetKeepAs() {
-			name, resp.(*dispatchv1.RenameVolumeResponse).Kept = r.GetKeepAs(), true
+	source, former := w.copyOn(node[15], r.GetSource()), w.copyOn(node[15], r.GetName())
+	isLeft := source != nil && bytes.Equal(source.GetId(), r.GetId())
+	occupied := former != nil && r.GetSource() != r.GetName() && (isLeft || !bytes.Equal(former.GetId(), r.GetId()))
+	resp.(*dispatchv1.RenameVolumeResponse).Kept = occupied || w.copyOn(node[15], r.GetKeepAs()) != nil
+	if occupied && w.copyOn(node[15], r.GetKeepAs()) != nil {
+		return rpc.Errorf(errdefs.ErrAborted, "another volume has the name %s", r.GetKeepAs())
+	}
+	if isLeft && !r.GetPrepare() {
+		if occupied {
+			former.Name = r.GetKeepAs()
 		}
-		if !r.GetPrepare() {
-			v.Name = name
-		}
+		source.Name, source.Origin = r.GetName(), cmp.Or(r.GetOrigin(), source.GetOrigin())
 	}
 	w.report(node[15])
 	return w.step()
+}
+
+// copyOn returns the volume that a node has under a name, or nil.
+func (w *restoreWorld) copyOn(n byte, name string) *modelv1.NodeVolume {
+	for _, v := range w.nodes[n] {
+		if v.GetName() == name {
+			return v
+		}
+	}
+	return nil
 }
 
 type replaceRequest = controlv1.ReplaceVolumesRequest
@@ -402,7 +420,7 @@ func TestARemovalOrAnUnpinThatARestoreOvertakesChangesNothing(t *testing.T) {
 		for _, command := range []func(pinWorld, string) error{pinWorld.removeVolume, unpin} {
 			inRestoreWorld(t, func(w *restoreWorld) {
 				w.Raft.Before = func([]byte) error { w.Raft.Before = nil; w.mustReplace(); return nil }
-				w.WantRefusal(command(w.pinWorld, name), errdefs.IsFailedPrecondition, "a restore has changed volume "+name, "ctl volume ls")
+				w.WantRefusal(command(w.pinWorld, name), errdefs.IsFailedPrecondition, "another command has replaced volume "+name, "ctl volume ls")
 				w.Create(plainService("data", 1))
 				w.wantPlaces("dev02*")
 			})

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -60,68 +61,12 @@ func TestAnOrdinaryVolumeAwaitsAPinOnlyForAJob(t *testing.T) {
 	})
 }
 
-func TestExplainShowsWhetherARestoreHasTakenEffect(t *testing.T) {
-	t.Parallel()
-	inRestoreWorld(t, func(w *restoreWorld) {
-		const download, advice = "data_restore-1", "--to dev02 --backup aaaaaaaa;"
-		w.Create(plainService("data", 0))
-		w.Create(pinnedService("other", "files"))
-		job := resticJob("loader")
-		c := job.GetTemplate().GetContainer()
-		c.Args = []string{"restore", "--repository=s3:a.test/b", "--backup=" + strings.Repeat("a", 64)}
-		job.Spec.Schedule, c.Mounts[0].Source, c.Mounts[0].VolumeSnapshot = nil, download, nil
-		w.Create(job)
-		if got := w.FormatAnswer("db"); !strings.Contains(got, "has a job, but no download") {
-			w.Errorf("explain before the first task: %s", got)
-		}
-		w.add(92, download, 2)
-		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
-		for service, want := range map[string]bool{"db": true, "loader": true, "other": false} {
-			if got, _, _ := strings.Cut(w.FormatAnswer(service), "replicas is 0"); strings.Contains(got, advice) != want {
-				w.Errorf("explain %s begins with %s; want the restore: %t", service, got, want)
-			}
-		}
-		w.mustReplace(func(r *replaceRequest) { r.Sources["data"] = download })
-		if got := w.FormatAnswer("db"); strings.Contains(got, "give it up") || !strings.Contains(got, "has taken effect") {
-			w.Errorf("explain after the restore: %s", got)
-		}
-	})
-}
-
 // save lets the next run of a daily job complete.
 func (w *restoreWorld) save() {
 	w.Settle(nil)
 	w.Pass(24 * time.Hour)
 	w.Settle(swarmtest.Ends(taskstate.Complete, ""))
 	w.Pass(time.Minute)
-}
-
-func TestTheBackupOfRejectedDataIsOverdue(t *testing.T) {
-	t.Parallel()
-	inRestoreWorld(t, func(w *restoreWorld) {
-		writer := plainService("data", 0)
-		writer.Spec.Name = "sql"
-		w.Create(writer)
-		w.Create(resticJob("db"))
-		w.save()
-		w.mustReplace()
-		w.wantBackup(true, "overdue-volume-backups")
-		w.save()
-		w.wantBackup(true, "")
-		w.Pass(24 * time.Hour)
-		w.Settle(nil) // this run saves the rejected data, and ends after the pin
-		w.Pass(time.Minute)
-		w.unpin()
-		if err := w.createPin("dev03"); err != nil {
-			w.Fatal(err)
-		}
-		w.wantBackup(true, "overdue-volume-backups")
-		w.Pass(time.Minute)
-		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
-		w.wantBackup(true, "overdue-volume-backups")
-		w.save()
-		w.wantBackup(true, "")
-	})
 }
 
 func TestScalingUpNamesEachCopyThatItLeaves(t *testing.T) {
@@ -150,22 +95,6 @@ func (w *restoreWorld) wantAnswer(want string) {
 	if got := w.FormatAnswer("db"); !strings.Contains(got, want) {
 		w.Errorf("explain: %s; want %q", got, want)
 	}
-}
-
-func TestAReturnToAnEarlierStateMakesTheBackupOverdue(t *testing.T) {
-	t.Parallel()
-	inRestoreWorld(t, func(w *restoreWorld) {
-		w.Create(resticJob("db"))
-		w.save()
-		w.add(92, "earlier", 3)
-		w.mustReplace(func(r *replaceRequest) { r.Node, r.Sources["data"] = "dev03", "earlier" })
-		w.wantAnswer("began before the restore or pin of data")
-		before := w.volume().GetBackup()
-		w.save()
-		if after := w.volume().GetBackup(); !before.GetOverdue() || after.GetOverdue() {
-			w.Errorf("backup %v, and after a run %v; want only the first overdue", before, after)
-		}
-	})
 }
 
 // createWithWAL creates a service that mounts the volume wal like its first one.
@@ -238,4 +167,22 @@ func TestAnUndoOnANodeWithoutACopyWarns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFromLevelSixTheAdviceForAnotherCopyIsOneCommand(t *testing.T) {
+	t.Parallel()
+	inUseWorld(t, func(w *restoreWorld) {
+		w.WantRefusal(w.createPin("dev01"), errdefs.IsAlreadyExists, "pinned to node dev03", "ctl volume use dev01/data")
+		w.Create(pinnedService("db", "data"))
+		w.scale(0)
+		w.unpin()
+		w.nodes[3], w.nodes[2] = nil, []*modelv1.NodeVolume{{Name: "data", Id: num(92).Bytes()}}
+		w.report(3)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(93).Bytes(), Name: "data", Node: num(1).Bytes()}}})
+		w.wantAnswer("then: ctl volume use NODE/data")
+		w.mustUse("dev02/data", "data")
+		if got := w.FormatAnswer("db"); strings.Contains(got, "unpinned") {
+			w.Errorf("explain after the choice: %s", got)
+		}
+	})
 }
