@@ -106,6 +106,36 @@ func (s *Swarm) MoveVolume(_ context.Context, q *controlv1.MoveVolumeRequest) (*
 	return &controlv1.MoveVolumeResponse{Done: true, Copied: 2 << 20, Warnings: []string{"the old data is still there"}}, nil
 }
 
+// UseVolume implements the Control service. It waits once for each service with the former volume, which must be on another node.
+func (s *Swarm) UseVolume(_ context.Context, q *controlv1.UseVolumeRequest) (*controlv1.UseVolumeResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.recordCall("UseVolume"); err != nil {
+		return nil, err
+	}
+	v, err := s.volume(q.GetNode() + "/" + q.GetCopy())
+	if err != nil {
+		return nil, err
+	}
+	resp := &controlv1.UseVolumeResponse{Volume: v}
+	for _, former := range s.Volumes {
+		switch {
+		case former == v || !former.GetPinned() || former.GetVolume().GetName() != q.GetName():
+			continue
+		case former.GetFault() != "" && !slices.Contains(q.GetHostsOff(), former.GetNodeName()):
+			return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s does not answer", former.GetNodeName())
+		case len(former.GetServices()) > 0:
+			awaited := "the task of service " + former.GetServices()[0] + " to stop"
+			former.Services = former.GetServices()[1:]
+			return &controlv1.UseVolumeResponse{Awaited: awaited}, nil
+		}
+		former.Pinned = false
+		resp.Kept, resp.Warnings = []string{former.GetNodeName() + "/" + q.GetName()}, []string{"its service has 0 replicas"}
+	}
+	v.Volume.Name, v.Pinned = q.GetName(), true
+	return resp, nil
+}
+
 // UnpinVolume implements the Control service.
 func (s *Swarm) UnpinVolume(_ context.Context, q *controlv1.UnpinVolumeRequest) (*controlv1.UnpinVolumeResponse, error) {
 	s.mu.Lock()

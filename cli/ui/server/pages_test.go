@@ -171,18 +171,25 @@ func TestAServiceShowsTheCertificatesOfItsTasksThoseWithAFaultFirst(t *testing.T
 	})
 }
 
-func TestAServiceShowsTheBackupOfItsPinnedVolume(t *testing.T) {
+func TestAServiceShowsTheDataAndTheBackupOfItsPinnedVolume(t *testing.T) {
 	serve(t, func() *uitest.Swarm {
 		s := uitest.Healthy()
 		s.AddService("db", "17", 1).Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "rows"}}
 		s.Tasks[len(s.Tasks)-1].Task.Volumes = [][]byte{uitest.ID("rows")}
 		s.Volumes = []*controlv1.VolumeView{{
-			Volume: &modelv1.NodeVolume{Name: "rows"}, Pinned: true, Services: []string{"db"}, Backup: &controlv1.VolumeBackup{Age: new(int64(3 * time.Hour))},
+			Volume:   &modelv1.NodeVolume{Name: "rows", Id: uitest.ID("rows"), Origin: &modelv1.VolumeOrigin{Backup: strings.Repeat("ab", 32)}},
+			NodeName: "w01", Pinned: true, Services: []string{"db"}, Backup: &controlv1.VolumeBackup{Age: new(int64(3 * time.Hour))},
+		}, {
+			Volume: &modelv1.NodeVolume{Name: "rows", Id: uitest.ID("former")}, NodeName: "w02", Services: []string{"db"},
 		}}
 		return s
 	}, func(s *site) {
 		if page := s.get("/services/db"); !regexp.MustCompile(`Backup.*3 hours ago.*of rows`).MatchString(page) {
 			t.Errorf("the page lacks the backup:\n%s", page)
+		}
+		inUse := regexp.MustCompile(`In use.*Data ` + formatter.ShortID(uitest.ID("rows")) + `, restored from backup abababab of 1970-01-01T00:00:00Z.*as rows on w01`)
+		if page := s.get("/services/db"); !inUse.MatchString(page) || strings.Contains(page, formatter.ShortID(uitest.ID("former"))) {
+			t.Errorf("want only the pinned data as in use:\n%s", page)
 		}
 	})
 }

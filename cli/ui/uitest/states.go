@@ -47,7 +47,11 @@ func Healthy() *Swarm {
 	s.AddGlobal("monitoring_node-exporter", "1.9.1")
 	s.Secrets = []*modelv1.File{{Id: ID("key"), Number: 3, Meta: &modelv1.Meta{CreatedAt: Ago(9 * day)}, Spec: &modelv1.FileSpec{Name: "shop_session-key"}}}
 	s.Users = []*controlv1.FileUser{{File: ID("key"), Name: "shop_web"}}
-	s.Volumes = []*controlv1.VolumeView{{Volume: &modelv1.NodeVolume{Name: "shop_index", Size: 212e9}, NodeName: "w04", Pinned: true, Services: []string{"shop_search"}}}
+	restored := &modelv1.VolumeOrigin{Backup: strings.Repeat("5e1f0a9c", 8), Time: Ago(2 * day)}
+	s.Volumes = []*controlv1.VolumeView{{
+		Volume: &modelv1.NodeVolume{Name: "shop_index", Id: ID("index"), Size: 212e9, Origin: restored}, NodeName: "w04", Pinned: true, Services: []string{"shop_search"},
+		Backup: &controlv1.VolumeBackup{Age: new(int64(2 * day))},
+	}}
 	s.addQuietDay()
 	return s
 }
