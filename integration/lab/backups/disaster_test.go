@@ -11,16 +11,11 @@ import (
 
 // loseAllHosts replaces the hosts by one that has only the operator's files.
 func (s *swarm) loseAllHosts(name string) {
-	files := s.do("tar -cz s3.env backup.key swarm.key swarm.backup | base64 -w0")
+	files := s.pack("s3.env backup.key swarm.key swarm.backup")
 	for _, h := range s.Hosts {
 		s.check(h.Kill())
 	}
-	h, err := s.Lab.Host(name)
-	s.check(err)
-	s.Hosts[name], s.manager = h, name
-	s.check(h.CreateDisk(diskSize), h.Boot(s.Ctx), h.StartDaemon(s.Ctx))
-	s.Until(name, "ctl info", "Swarm: inactive")
-	s.do("echo " + files + " | base64 -d | tar -xz")
+	*s = *s.newHost(name, files)
 }
 
 func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {

@@ -3,6 +3,7 @@
 package backups
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -17,14 +18,17 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	if out := s.backUp(s.store.S3); !strings.Contains(out, "The snapshot paused the containers for ") {
 		t.Errorf("create printed %q, want the pause", out)
 	}
+	original := s.dataInUse()
 	s.write("second")
 	s.check(s.Hosts["dev02"].Kill())
 	s.Until(s.manager, "ctl node ls", "Down")
 	s.refused("ctl node rm dev02", "ctl volume restore --to NODE db")
 	s.refused("ctl volume restore db", "node dev02 is not ready", "--to")
 	s.refused("ctl volume restore --force --to dev01 db", "--host-is-off dev02")
-	s.typed("volume-backups", "## The host is lost", "dev03=dev01")
+	restored := s.typed("volume-backups", "## The host is lost", "dev03=dev01")
 	s.awaitNote("dev01", "first")
+	_, backup, _ := strings.Cut(restored, "Backup ")
+	s.wantInUse("restore", "dev01", s.dataInUse(), fmt.Sprintf("%.8s", backup))
 
 	s.check(s.Hosts["dev02"].Boot(s.Ctx), s.Hosts["dev02"].StartDaemon(s.Ctx))
 	s.Until(s.manager, "ctl volume ls --format '{{.Node}}/{{.Name}}:{{.Pinned}}'", "dev01/db:yes\ndev02/db:\n")
@@ -32,8 +36,9 @@ func TestAVolumeOutlivesItsHost(t *testing.T) {
 	s.do("ctl service update -q --force db-backup")
 	s.awaitNote("dev01", "first")
 
-	s.typed("volume-backups", "## Undo a restore")
+	s.typed("volume-backups", "If you restored on another node")
 	s.awaitNote("dev02", "second")
+	s.wantInUse("use", "dev02", original, "")
 	s.Must("dev01", "cat /var/lib/skep/volumes/db/_data/note", "first")
 	s.do("ctl volume rm dev01/db; ctl volume unpin db; ctl volume create --opt pin=true --node dev01 db", "volume db is now empty")
 }
@@ -76,10 +81,11 @@ func TestARestoreDestroysNothing(t *testing.T) {
 		s.refused("ctl volume restore --as "+name+" db", "disk", "--backup "+second)
 	}
 	s.check(s.Hosts["dev01"].EmptyDisk())
-	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "Continuing", "\nsecond")
+	s.do("ctl volume restore --as drill db; cat /var/lib/skep/volumes/drill/_data/note", "\nsecond")
 	s.do("ctl volume backup create db")
-	s.do("ctl volume restore --as older --backup "+second+" db; cat /var/lib/skep/volumes/older/_data/note", "Continuing", "\nsecond")
-	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "unfinished restore of newer from backup "+second, "Removing the earlier job", "third")
+	s.do("ctl volume restore --as older --backup "+second+" db; cat /var/lib/skep/volumes/older/_data/note", "\nsecond")
+	s.do("ctl volume restore --force --as newer db; cat /var/lib/skep/volumes/newer/_data/note", "\nthird")
+	s.Until(s.manager, "ctl volume rm $(ctl volume ls -q | grep _restore)", "newer_restore-"+second) // only this download was abandoned
 
 	s.do("ctl service scale -q db=0")
 	s.refused("echo n | ctl volume restore db", "not confirmed")
@@ -87,18 +93,17 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.Until(s.manager, "ctl volume ls", "db_restore")
 	s.do("ctl service scale -d $(ctl service ls -q -f name=db_restore)=0") // its run completes without the files
 	s.do("cat /var/lib/skep/volumes/db/_data/note", "third")
-	s.do("ctl explain db", "has not finished", "--to dev01 --backup "+first)
-	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "Continuing") || !strings.Contains(out, "a newer backup") {
-		t.Errorf("the repeated command printed %q, want it to continue, and to warn of the newer backups", out)
+	if out := s.typed("volume-backups", "## Return to an earlier state", "ID="+first); !strings.Contains(out, "a newer backup") {
+		t.Errorf("the repeated command printed %q, want it to warn of the newer backups", out)
 	}
 	s.awaitNote("dev01", "first")
 	s.do("cat /var/lib/skep/volumes/db-before-*/_data/note", "third")
 	s.Until(s.manager, "ctl service ls --format '{{.Name}}' | grep -vx -e db -e db-backup; ctl secret ls -q | tail -n +3", "")
 
-	s.do("ctl volume restore --as gone db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
+	s.do("ctl volume backup create db; ctl volume restore --as gone db & until ctl service ls | grep db_restore; do sleep 0.05; done; kill -KILL $!")
 	s.Until(s.manager, "ctl service ls | grep db_restore", "1/1 completed")
 	s.do("ctl volume unpin $(ctl volume ls -q | grep gone_restore)")
-	s.do("ctl volume restore --as gone db; cat /var/lib/skep/volumes/gone/_data/note", "Removing the earlier job", "first")
+	s.do("ctl volume restore --as gone db; cat /var/lib/skep/volumes/gone/_data/note", "\nfirst")
 
 	_, err := s.store.Shell(s.Ctx, "for f in $(find "+lab.StoreDir+"/db/data -size +1M); do echo damage | dd of=$f bs=1 seek=999 conv=notrunc; done")
 	s.check(err)
@@ -108,7 +113,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.refused("ctl volume restore --as damaged db", "store")
 }
 
-func TestNoDownloadOutlastsALaterRestoreOfItsVolume(t *testing.T) {
+func TestAnAbandonedDownloadReplacesNothingAndCanBeRemoved(t *testing.T) {
 	testenv.Long(t)
 	s := newSwarm(t, (*lab.Host).CreateDisk)
 	s.createNotes("dev01", "--mount source=wal,target=/wal,volume-opt=pin=true")
@@ -116,10 +121,16 @@ func TestNoDownloadOutlastsALaterRestoreOfItsVolume(t *testing.T) {
 	s.do("ctl volume backup create db; ctl volume backup ls --format '{{.Volumes}}' db", "db,wal\ndb,wal")
 	s.do("ctl service scale -q db=0")
 	s.check(s.Hosts["dev01"].FillDisk(300 << 20))
-	s.do(`$(ctl volume restore --force db 2>&1 | grep -o "ctl explain [a-z0-9_-]*")`, "has replaced nothing")
+	s.refused("ctl volume restore --force db", "disk")
 	s.check(s.Hosts["dev01"].EmptyDisk())
-	s.do("ctl volume restore --force db wal", "discards the unfinished restore of db")
-	s.Until(s.manager, "(ctl service ls; ctl volume ls) | grep restore", "")
+	s.do("ctl volume restore --force db wal")
+	restored := s.dataInUse()
+	s.do("ctl service rm $(ctl service ls -q -f name=db_restore)")
+	s.Until(s.manager, "ctl volume rm $(ctl volume ls -q | grep _restore)", "db_restore-")
+	s.Until(s.manager, "(ctl service ls; ctl volume ls -q) | grep restore", "")
+	if got := s.dataInUse(); got != restored {
+		t.Errorf("the data %s is in use, want the restored data %s", got, restored)
+	}
 }
 
 func TestAnExclusiveServiceNeedsNoWordAboutItsHost(t *testing.T) {

@@ -48,6 +48,25 @@ func newSwarm(t *testing.T, createDisk func(*lab.Host, int64) error, workers ...
 	return s
 }
 
+// pack returns files of the operator for newHost.
+func (s *swarm) pack(names string) string {
+	s.Helper()
+	return s.do("tar -cz " + names + " | base64 -w0")
+}
+
+// newHost starts a host outside the swarm with the packed files. The commands of the result run there.
+func (s *swarm) newHost(name, files string) *swarm {
+	s.Helper()
+	h, err := s.Lab.Host(name)
+	s.check(err)
+	s.Hosts[name] = h
+	s.check(h.CreateDisk(diskSize), h.Boot(s.Ctx), h.StartDaemon(s.Ctx))
+	s.Until(name, "ctl info", "Swarm: inactive")
+	other := &swarm{Stage: s.Stage, manager: name, store: s.store}
+	other.do("echo " + files + " | base64 -d | tar -xz")
+	return other
+}
+
 func (s *swarm) check(errs ...error) {
 	s.Helper()
 	if err := errors.Join(errs...); err != nil {
