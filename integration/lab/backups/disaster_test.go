@@ -37,12 +37,16 @@ func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {
 	s.do(psql + `"UPDATE orders SET item = 'wax'"`)
 	s.typed(page, "## The pause is too long")
 	s.refused("ctl volume backup create --command 'tar -c /etc/passwd; echo no luck >&2; exit 3' db", "no luck")
+	latest := s.do("ctl volume backup ls -q db | tail -1")
 
 	s.loseAllHosts("new02")
 	s.typed(page, "## Restore without Skep", storeAt(s.store.S3))
 	s.do("stat -c '%u %a' restored/data/db; cat restored/data/db/backup_label", "999 700", "pg_basebackup")
 	s.do("ctl swarm init")
-	s.typed(page, "Without a backup of the swarm", storeAt(s.store.S3), "new01=new02")
+	// The repository has the data of dev02 and of new01, and the new swarm cannot know which one was in use.
+	s.refused("ctl secret create s3 s3.env; ctl volume restore -f --to new02 --login s3 --key-file backup.key --repository "+s.store.S3+" db", "Backup "+latest, "--backup ID")
+	s.Until(s.manager, "ctl secret rm s3", "s3")
+	s.typed(page, "Without a backup of the swarm", storeAt(s.store.S3), "new01=new02 --backup "+latest)
 	s.typed("postgresql", "## Create the database")
 	s.do(orders, "wax")
 	s.refused("ctl volume backup create --login s3 --key-file backup.key --repository "+s.store.S3+" db </dev/null", "already has 2 backups")

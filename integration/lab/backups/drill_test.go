@@ -4,6 +4,7 @@ package backups
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -43,12 +44,11 @@ func (s *swarm) serveCopy() string {
 	s.Hosts["desk"] = desk
 	s.check(desk.Boot(s.Ctx))
 	address := desk.Address().String()
-	code, err := guide.Code("../../../docs/how-to/recovery-drill.md", "## 1. Copy the backups", "s3:shop-backups=s3:backups", "198.51.100.2="+address,
+	code, err := guide.Code("../../../docs/how-to/recovery-drill.md", "## 1. Copy the backups", "rclone copy=:", "198.51.100.2="+address,
 		"rclone serve=setsid -f >rclone.log 2>&1 </dev/null rclone serve")
 	s.check(err)
-	s.Must("desk", "set -e; cd /tmp; mkdir -p bin; PATH=/tmp/bin:$PATH; ln -s "+s.Share("desk", testenv.Built(s, "SKEP_RCLONE"))+" bin/rclone; set -a\n"+lab.S3Login+
-		"RCLONE_CONFIG=/dev/null RCLONE_CONFIG_S3_TYPE=s3 RCLONE_CONFIG_S3_PROVIDER=Other RCLONE_CONFIG_S3_ENV_AUTH=true\n"+
-		"RCLONE_CONFIG_S3_ENDPOINT=http://"+s.store.Address().String()+":9000; unset AWS_CA_BUNDLE\n"+code)
+	s.check(os.CopyFS(desk.MachinePath("/tmp/drill-backups"), os.DirFS(s.store.MachinePath(lab.StoreDir)))) // the rclone of the lab can only serve
+	s.Must("desk", "set -e; cd /tmp; mkdir bin; PATH=/tmp/bin:$PATH; export RCLONE_CONFIG=/dev/null; ln -s "+s.Share("desk", testenv.Built(s, "SKEP_RCLONE"))+" bin/rclone\n"+code)
 	s.Until("desk", "ss -Hltn", ":8000")
 	return address
 }
@@ -82,10 +82,11 @@ func TestTheDrillOfTheGuideCannotReachProduction(t *testing.T) {
 
 	// The running swarm has not opened the rules, for the host or for a container.
 	wantProbes("closed")
-	drill.do("ctl exec db.1 nc -z -w 3 " + desk + " 8000")
-	drill.refused("ctl exec db.1 nc -z -w 3 " + store + " 9000")
+	drill.do("ctl exec db.1 nc -w 3 " + desk + " 8000 -e true")
+	drill.refused("ctl exec db.1 nc -w 3 "+store+" 9000 -e true", "timed out")
 	drill.write("drill")
-	drill.refused("ctl service update --force db-backup")
+	drill.do("ctl service update -d --force db-backup")
+	s.Until(drill.manager, "ctl service ps db-backup", "Failed")
 	drill.do("ctl service logs db-backup 2>&1", "store")
 	drill.typed(page, "## 6. Erase the host", "ctl uninstall=:")
 

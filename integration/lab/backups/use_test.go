@@ -76,8 +76,8 @@ func TestFilesFromTheDiskOfALostHostBecomeTheVolume(t *testing.T) {
 	s.createNotes("dev02", "")
 	s.check(s.Hosts["dev02"].Kill())
 	s.Until(s.manager, "ctl node ls", "Down")
-	s.do("ctl volume create --node dev01 db; echo saved >/var/lib/skep/volumes/db/_data/note")
-	s.typed("node-down", "### Continue without a backup", "shop_db=db", "dev03/shop_data=dev01/db")
+	s.do("ctl volume create --node dev01 shop_saved; echo saved >/var/lib/skep/volumes/shop_saved/_data/note")
+	s.typed("node-down", "### Continue without a backup", "shop_db=db", "dev03=dev01", "shop_data=db")
 	s.awaitNote("dev01", "saved")
 }
 

@@ -2,10 +2,11 @@
 
 package production
 
-// loseAllHosts restores the application on a new host. The backup of the swarm can be older than other faults, and that of the
-// volume has every confirmed row.
+// loseAllHosts restores the application on a new host. The backup of the swarm can be older than other faults, and so know
+// only earlier data. The test therefore chooses the last backup of the volume, which has every confirmed row.
 func (s *swarm) loseAllHosts() {
 	s.do("ctl volume backup create shop_data")
+	latest := s.do("ctl volume backup ls -q shop_data | tail -1")
 	for _, host := range s.nodes {
 		s.check(s.Hosts[host].Unplug(), s.Hosts[host].Kill())
 	}
@@ -17,7 +18,8 @@ func (s *swarm) loseAllHosts() {
 	s.prints(recoveryLimit, "ctl node ls | grep -c Down", "3\n")
 	former := s.do("ctl volume ls | grep -w shop_data | grep -o 'dev0.' | head -1")
 	down := s.do("ctl node ls | grep Down | grep -o 'dev0.' | xargs")
-	s.typedFrom(allHostsLostPage, s.admin, "### Pinned volumes", "ctl volume=yes | ctl volume", "off dev02=off "+former, "dev01 dev02 dev03="+down)
+	s.typedFrom(allHostsLostPage, s.admin, "### Pinned volumes", "ctl volume restore=yes | ctl volume restore --backup "+latest,
+		"off dev02=off "+former, "dev01 dev02 dev03="+down)
 
 	s.client.during(s.Ctx, func() { s.awaitOrders() })
 	if lost, err := s.client.takeLost(); len(lost) > 0 || err != nil {
