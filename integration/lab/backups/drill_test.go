@@ -87,7 +87,7 @@ func TestTheDrillOfTheGuideCannotReachProduction(t *testing.T) {
 	drill.write("drill")
 	drill.do("ctl service update -d --force db-backup")
 	s.Until(drill.manager, "ctl service ps db-backup", "Failed")
-	drill.do("ctl service logs db-backup 2>&1", "store")
+	s.Until(drill.manager, "ctl service logs db-backup 2>&1", "the store is unreachable")
 	drill.typed(page, "## 6. Erase the host", "ctl uninstall=:")
 
 	if after := s.storeContent(); after != before {
