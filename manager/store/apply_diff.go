@@ -279,7 +279,10 @@ func (t *changeText) volume(a, b *modelv1.Volume, now *state) {
 	n := now.node(b.GetNode())
 	name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), asID(b.GetNode()).String())
 	t.addIf(a == nil, "pinned to node %s", name)
-	t.addIf(a != nil && !bytes.Equal(a.GetNode(), b.GetNode()), "moved to node %s", name)
+	isChosen := b.GetReplacement().GetChosen() && AwaitsRename(b) && !AwaitsRename(a)
+	t.addIf(isChosen, "chosen as copy %s/%s", name, b.GetReplacement().GetSource())
+	t.addIf(a != nil && !isChosen && !bytes.Equal(a.GetNode(), b.GetNode()), "moved to node %s", name)
+	t.addIf(b.GetOrigin().GetBackup() != "" && a.GetOrigin() == nil, "has data from backup %.8s", b.GetOrigin().GetBackup())
 	t.addIf(a != nil && b.GetRemoving() && !a.GetRemoving(), "to be removed")
 	t.addIf(b.GetConfirmed() && !a.GetConfirmed(), "confirmed for jobs")
 }
