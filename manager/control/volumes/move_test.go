@@ -219,6 +219,23 @@ func TestTheNextLeaderDeletesTheOriginal(t *testing.T) {
 	w.wantAt(2)
 }
 
+func TestAMoveLeavesACopyWithTheSameIDOnAThirdNode(t *testing.T) {
+	t.Parallel()
+	w := newMoveWorld(t)
+	v := proto.CloneOf(w.Snapshot().VolumeByName("db")) // an operator has chosen the leftover on dev01 in place of the data on dev03
+	v.Replacement = &modelv1.VolumeReplacement{Source: "db", FormerNode: num(3).Bytes(), Renamed: true, Chosen: true}
+	w.nodes[3] = []*modelv1.NodeVolume{{Name: "db", Id: v.GetId()}}
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}},
+		&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(3).Bytes(), Description: &modelv1.NodeDescription{
+			Hostname: "dev03", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": v.GetId()}}}}})
+	request := newRequestID()
+	for range 2 { // the second attempt stands for a lost answer
+		if resp, err := w.move(request, "dev02"); err != nil || !resp.GetDone() || len(w.nodes[1]) != 0 || len(w.nodes[3]) != 1 {
+			t.Fatalf("got %v, %v and the copies %v; want only the original deleted", resp, err, w.nodes)
+		}
+	}
+}
+
 func TestNoCopyIsRemovedDuringAMove(t *testing.T) {
 	t.Parallel()
 	w := newMoveWorld(t)

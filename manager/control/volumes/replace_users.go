@@ -119,6 +119,14 @@ func (r *replacement) checkServices(snap *store.Snapshot, name string) error {
 	return nil
 }
 
+// isMounted reports whether a service of any team mounts a volume with the name, in any slot.
+func isMounted(snap *store.Snapshot, name string) bool {
+	for range mountsOf(snap.Whole(), name) {
+		return true
+	}
+	return false
+}
+
 // keepsOwnVolume reports whether a service stays away from the pinned volume with the name, because it has other data.
 func keepsOwnVolume(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
 	v := snap.VolumeByName(name)

@@ -44,10 +44,10 @@ func emptyPinWarnings(snap *store.Snapshot, v *modelv1.NodeVolume, n *modelv1.No
 		v.GetName(), display.NodeName(n), UseCommand(snap, "NODE", v.GetName()))}
 }
 
-// UseCommand returns the command with which an operator chooses the copy of a volume on a node.
-func UseCommand(snap *store.Snapshot, node, name string) string {
+// UseCommand returns the command with which an operator chooses the copy of a volume on the node with a ref.
+func UseCommand(snap *store.Snapshot, ref, name string) string {
 	if snap.FeatureLevel() < featurelevel.Sixth {
-		return fmt.Sprintf("ctl volume unpin %s; ctl volume create --opt pin=true --node %s %[1]s", name, node)
+		return fmt.Sprintf("ctl volume unpin %s; ctl volume create --opt pin=true --node %s %[1]s", name, ref)
 	}
-	return "ctl volume use " + node + "/" + name
+	return "ctl volume use " + ref + "/" + name
 }

@@ -105,7 +105,7 @@ func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 		return r.refuse(name, list, "volume %s is anonymous, and ends with its task", source)
 	case r.chosen.GetUnused() && r.chosen.GetOptions()["device"] == "":
 		return r.refuse(name, list, "volume %s on node %s is empty, and no task has used it", source, node)
-	case source != name && isMounted(snap.Whole(), source) && !isPinnedElsewhere(snap, r.node.GetId(), source):
+	case source != name && isMounted(snap, source) && !isPinnedElsewhere(snap, r.node.GetId(), source):
 		return r.refuse(name, "remove that service or its mount first; \"ctl volume ls\" names it", "a service mounts volume %s, and would get an empty volume in its place", source)
 	case pinned == nil || pinned.GetName() == name:
 	case pinned.GetName() != source || !bytes.Equal(pinned.GetNode(), r.node.GetId()):
@@ -116,14 +116,6 @@ func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 		return r.refuse(name, "try again in a minute", "volume %s is being removed or replaced", source)
 	}
 	return nil
-}
-
-// isMounted reports whether a service mounts a volume with the name, in any slot.
-func isMounted(snap *store.Snapshot, name string) bool {
-	for range mountsOf(snap, name) {
-		return true
-	}
-	return false
 }
 
 // identifyChosen gives the chosen copy an id, unless it has one. It comes after the checks, so that a refused request changes no node.

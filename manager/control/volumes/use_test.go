@@ -125,7 +125,9 @@ func TestEachKindOfCopyCanBeChosen(t *testing.T) {
 				w.wantPlaces(node + "*")
 
 				before := w.allVolumes()
-				w.mustUse(node+"/"+c.copy, "data")
+				if _, err := w.use(node+"/"+c.copy, "data"); c.copy != "data" && !errdefs.IsNotFound(err) { // a script can mean a later copy, which is missing
+					w.Errorf("got %v, want that the renamed copy is not found", err)
+				}
 				w.mustUse(node+"/data", "data")
 				if after := w.allVolumes(); after != before {
 					w.Errorf("a repeat has changed\n%s\nto\n%s", before, after)
@@ -181,9 +183,10 @@ func TestARefusedChoiceChangesNothing(t *testing.T) {
 			w.Create(plainService("data", 1))
 			w.Settle(nil)
 		}},
-		{ref: "dev02/restored", want: "of service db on node dev02", prepare: func(w *restoreWorld) {
-			w.Create(plainService("restored", 1))
-			w.Settle(nil)
+		{ref: "dev02/restored", want: "a service mounts volume restored", prepare: func(w *restoreWorld) { w.Create(plainService("restored", 0)) }},
+		{ref: "dev02/old", want: "a service mounts volume old", prepare: func(w *restoreWorld) { w.Create(plainService("old", 0)) }},
+		{ref: "dev03/data", want: "has its own data with this name", prepare: func(w *restoreWorld) {
+			w.Task(80, w.Create(plainService("data", 1)), 1, 1, taskstate.Complete)
 		}},
 		{ref: "dev02/old", want: "volume old is in use by a task", prepare: func(w *restoreWorld) {
 			w.Task(80, w.Create(swarmtest.Web()), 1, 2, taskstate.Running)
@@ -384,5 +387,31 @@ func TestAChoiceWarnsOfTheOtherVolumesOfItsTask(t *testing.T) {
 		wantWarning("dev02/data", "data", "service db cannot start while its volume wal is on node dev03")
 		wantWarning("dev02/wal", "wal", "volume data, which does not come from the same backup")
 		wantWarning("dev02/matching", "wal", "")
+	})
+}
+
+func TestTheCopyOfAReturnedHostGetsAnotherNameWhileProductionRuns(t *testing.T) {
+	t.Parallel()
+	inUseWorld(t, func(w *restoreWorld) {
+		w.Create(plainService("data", 1))
+		w.wantPlaces("dev03*")
+		w.addCopy(92, "data", 2)
+		w.mustUse("dev02/data", "former")
+		w.wantData(90, 3)
+	})
+}
+
+func TestAChoiceThatAnotherOneOvertakesFails(t *testing.T) {
+	t.Parallel()
+	inUseWorld(t, func(w *restoreWorld) {
+		w.addCopy(92, "data", 2)
+		first := useRequest("dev02/data", "data")
+		if _, err := w.UseVolume(w.Ctx(), first); err != nil {
+			w.Fatal(err)
+		}
+		w.mustUse("dev03/data", "data")
+		_, err := w.UseVolume(w.Ctx(), first) // its answer was lost
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "another command has changed it", "ctl volume ls")
+		w.wantData(90, 3)
 	})
 }
