@@ -97,7 +97,7 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	if tmpl.GetIdentity() != nil && c.cfg.Identities == nil {
 		return errNoIdentities
 	}
-	release, err := c.images.use(ctx, tmpl.GetContainer().GetImage())
+	release, err := c.LockImage(ctx, tmpl.GetContainer().GetImage())
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (c *controller) withImage(ctx context.Context, tmpl *modelv1.TaskTemplate, 
 	for try := 1; ; try++ {
 		img, err := c.keptImage(ctx)
 		if errdefs.IsNotFound(err) {
-			img, err = c.image(ctx, tmpl.GetContainer().GetImage(), c.spec.Service, c.spec.RegistryAuth)
+			img, err = c.ImageFor(ctx, tmpl.GetContainer().GetImage(), c.spec.Service, c.spec.RegistryAuth)
 		}
 		if err == nil {
 			err = c.withLockedImage(ctx, tmpl, img, step)
@@ -137,7 +137,7 @@ func (c *controller) withImage(ctx context.Context, tmpl *modelv1.TaskTemplate, 
 // withLockedImage keeps an image from being removed during step. The image can have another name than that
 // of the template.
 func (c *controller) withLockedImage(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image, step imageStep) error {
-	release, err := c.images.use(ctx, img.Name())
+	release, err := c.LockImage(ctx, img.Name())
 	if err != nil {
 		return err
 	}

@@ -6,50 +6,13 @@ import (
 
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/snapshots"
-	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
-// DiskUsage returns the free and total bytes of the disk that holds images and the files
-// of containers. Free is the space that a process without root rights can use.
-func (r *Runtime) DiskUsage(ctx context.Context) (free, total uint64, err error) {
-	fs, err := r.imageDisk(ctx)
-	size := uint64(fs.Bsize) //nolint:gosec // a block size is positive
-	return fs.Bavail * size, fs.Blocks * size, err
-}
-
-// FileUsage returns how many more files the same disk can hold, and how many in total. Both are 0 if its file system has no
-// such limit.
-func (r *Runtime) FileUsage(ctx context.Context) (free, total uint64, err error) {
-	fs, err := r.imageDisk(ctx)
-	return fs.Ffree, fs.Files, err
-}
-
-// scarcerUsage returns DiskUsage or FileUsage, of which the smaller part is free.
-func (r *Runtime) scarcerUsage(ctx context.Context) (free, total uint64, err error) {
-	fs, err := r.imageDisk(ctx)
-	if float64(fs.Ffree)*float64(fs.Blocks) < float64(fs.Bavail)*float64(fs.Files) {
-		return fs.Ffree, fs.Files, err
-	}
-	return fs.Bavail, fs.Blocks, err
-}
-
-// imageDisk returns the state of the file system that holds images and the files of containers.
-func (r *Runtime) imageDisk(ctx context.Context) (fs unix.Statfs_t, err error) {
-	root, err := r.imageDir(ctx)
-	if err != nil {
-		return fs, err
-	}
-	if err := unix.Statfs(root, &fs); err != nil {
-		return fs, fmt.Errorf("disk usage of images: %s: %w", root, err)
-	}
-	return fs, nil
-}
-
-// imageDir returns a directory of that file system.
+// imageDir returns a directory of the file system that holds images and the files of containers.
 func (r *Runtime) imageDir(ctx context.Context) (string, error) {
 	snapshotter, err := r.snapshotter(ctx)
 	if err != nil {

@@ -77,11 +77,7 @@ func (c *controller) keptImage(ctx context.Context) (client.Image, error) {
 	if err != nil || len(name) == 0 { // empty after a power failure
 		return nil, errdefs.ErrNotFound
 	}
-	snapshotter, err := c.snapshotter(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return c.present(ctx, string(name), snapshotter)
+	return c.LocalImage(ctx, string(name))
 }
 
 // releaseImage ends the protection of keepImage.

@@ -1,7 +1,6 @@
 package containerd_test
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
@@ -36,9 +35,6 @@ func TestANodeMakesTheBackupImageFromItsOwnFiles(t *testing.T) {
 	t.Setenv("SSL_CERT_FILE", certificates)
 	th := newTestHost(t)
 	first := th.runRestic()
-	if _, err := th.runtime.LoadImages(th.ctx, bytes.NewReader(th.ociArchive(th.imageSaying("other"), "skep.invalid/backup"))); err == nil {
-		t.Error("a load has replaced the image")
-	}
 	if got, err := th.runtime.ResolveImage(th.ctx, backupspec.Image, nil); got != backupspec.Image {
 		t.Errorf("resolved to %q, %v; want the name", got, err)
 	}

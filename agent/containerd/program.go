@@ -36,7 +36,7 @@ func (c *controller) readImage(ctx context.Context, img client.Image, read func(
 	if err := errors.Join(os.MkdirAll(c.taskDir(c.ContainerID()), 0o700), c.removeSnapshot(ctx)); err != nil {
 		return err
 	}
-	leased, release, err := c.lease(ctx, nil) // against containerd's garbage collection
+	leased, release, err := c.Lease(ctx) // against containerd's garbage collection
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,8 @@
 // Package containerd runs the agent's containers in containerd.
 //
-// It turns a task into a container: image, snapshot, OCI spec, limits and process, up to
-// the exit. Package worker chooses the tasks, package task handles retries, and package
-// private runs the bundled containerd.
+// It turns a task into a container: snapshot, OCI spec, limits and process, up to the exit.
+// Package images provides the image, package worker chooses the tasks, package task handles
+// retries, and package supervisor runs the bundled containerd.
 //
 // State that must outlive this process is stored in the container's labels: that the
 // container was started, that it must not be started any more, and its exit. So a later
@@ -35,6 +35,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/agent/containerd/devices"
+	"github.com/skep-project/skep/agent/containerd/images"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/freezer"
 	"github.com/skep-project/skep/agent/logs"
@@ -43,7 +44,6 @@ import (
 	"github.com/skep-project/skep/internal/hostsfile"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
-	"github.com/skep-project/skep/internal/meter"
 )
 
 // runcRuntime is containerd's name for the shim of runc.
@@ -155,26 +155,22 @@ func check(ok bool, format string, args ...any) error {
 // A Runtime is the [exec.Runtime] of one containerd. It connects at its first use, and
 // again after each restart of containerd.
 type Runtime struct {
+	*images.Store // the daemon finds its methods through optional interfaces of the runtime
+
 	cfg        Config
 	host       hostSupport
 	ranges     *userns.Ranges
 	hasUserns  atomic.Bool // see usernsFault
 	client     *client.Client
 	conn       *grpc.ClientConn // used by client
-	locks      keylock.Locks    // by container; "image REFERENCE" for the services of an image; "snapshots TEAM"
-	pulls      pullGroup
-	downloads  downloads
-	helpers    chan struct{} // has an element for each running credential helper
-	copies     sync.Map      // by the name of a team: a channel with an element for each running copy
+	locks      keylock.Locks    // by container; "snapshots TEAM"
+	copies     sync.Map         // by the name of a team: a channel with an element for each running copy
 	launches   fairSlots
-	limits     rateLimits
-	platforms  knownPlatforms
-	images     imageLocks
 	started    broadcaster
 	detached   sync.WaitGroup // of the goroutines that wait for detached processes
 	devices    *devices.Offers
 	discardLog *log.Entry
-	warnedOld  sync.Once       // about a containerd that ignores syncLayers
+	warnedOld  sync.Once       // about a containerd that ignores syncLayers of package images
 	former     []formerProcess // found before this runtime starts any
 
 	chosenSnapshotter atomic.Pointer[string] // see snapshotter
@@ -185,10 +181,7 @@ type Runtime struct {
 	released chan struct{} // capacity 1: a snapshot has lost its claim
 	claimed  chan struct{} // capacity 1: there can be a new claim
 
-	cleanupInterval, startTimeout time.Duration // the constants, except in tests
-
-	pullTook   meter.DurationHistogram
-	pullFailed meter.Counter
+	startTimeout time.Duration // the constant, except in tests
 }
 
 var _ exec.Runtime = (*Runtime)(nil)
@@ -215,13 +208,14 @@ func New(cfg Config) (*Runtime, error) {
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", err)
 	}
-	store := sizeCheckingStore{contentproxy.NewContentStore(conn)}
+	store := images.LimitMetadata(contentproxy.NewContentStore(conn))
 	c, err := client.NewWithConn(conn, client.WithDefaultRuntime(runcRuntime), client.WithServices(client.WithContentStore(store)))
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", errors.Join(err, conn.Close()))
 	}
-	r := &Runtime{cfg: cfg, host: thisHost(), ranges: ranges, client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
-		devices: offers, discardLog: newDiscardLog(), cleanupInterval: cleanupInterval, startTimeout: startTimeout}
+	r := &Runtime{cfg: cfg, host: thisHost(), ranges: ranges, client: c, conn: conn, launches: fairSlots{slots: newSlots()},
+		devices: offers, discardLog: newDiscardLog(), startTimeout: startTimeout}
+	r.Store = r.newImageStore()
 	r.claims, r.released = snapshot.Claims(filepath.Join(cfg.RunDir, "volume-snapshots")), make(chan struct{}, 1)
 	r.claimed = make(chan struct{}, 1)
 	r.former = r.formerProcesses()
@@ -231,7 +225,7 @@ func New(cfg Config) (*Runtime, error) {
 // Close closes the connection after all downloads have ended. Containers stay as they
 // are.
 func (r *Runtime) Close() error {
-	r.pulls.close()
+	r.Store.Close()
 	err := r.client.Close() // also ends the waits for detached processes
 	r.detached.Wait()
 	if len(r.released) > 0 { // a node that leaves its swarm removes its containers without Run
@@ -246,8 +240,7 @@ func (r *Runtime) Run(ctx context.Context) error {
 	var cleanup sync.WaitGroup
 	defer cleanup.Wait()
 	cleanup.Go(func() { r.endFormerProcesses(ctx) })
-	cleanup.Go(func() { r.keepRemovingFormerLoads(ctx) })
-	cleanup.Go(func() { r.cleanUpImages(ctx) })
+	cleanup.Go(func() { r.Store.Run(ctx) })
 	cleanup.Go(func() { r.refreshProfile(ctx) })
 	cleanup.Go(func() { r.keepSweepingSnapshots(ctx) })
 	cleanup.Go(func() { r.watchSnapshotDisks(ctx) })

@@ -1,8 +1,6 @@
 package containerd
 
 import (
-	"time"
-
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/skep-project/skep/internal/meter"
@@ -22,16 +20,9 @@ type Stats struct {
 // Stats returns the current statistics without a call to containerd.
 func (r *Runtime) Stats() Stats {
 	state := r.conn.GetState()
+	pulls, failed := r.PullStats()
 	return Stats{
 		Up:    state == connectivity.Ready || state == connectivity.Idle,
-		Pulls: r.pullTook.Read(), PullsFailed: r.pullFailed.Value(),
+		Pulls: pulls, PullsFailed: failed,
 	}
-}
-
-func (r *Runtime) recordPull(took time.Duration, err error) {
-	if err != nil {
-		r.pullFailed.Inc()
-		return
-	}
-	r.pullTook.Observe(took)
 }

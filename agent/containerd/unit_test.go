@@ -8,14 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/containers"
-	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -26,62 +24,6 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-func TestPullGroupRunsEqualWorkOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var g pullGroup
-		var runs, results atomic.Int64
-		for range 3 {
-			go func() {
-				err := g.do(t.Context(), "key", func(context.Context) error {
-					runs.Add(1)
-					time.Sleep(time.Second)
-					return errors.New("done")
-				})
-				if err != nil && err.Error() == "done" {
-					results.Add(1)
-				}
-			}()
-		}
-		time.Sleep(2 * time.Second)
-		if runs.Load() != 1 || results.Load() != 3 {
-			t.Errorf("%d runs with %d results, want 1 with 3", runs.Load(), results.Load())
-		}
-		g.close()
-	})
-}
-
-func TestPullGroupCancelsAbandonedWork(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var g pullGroup
-		var cancelled atomic.Int64
-		work := func(ctx context.Context) error {
-			<-ctx.Done()
-			cancelled.Add(1)
-			time.Sleep(time.Second) // containerd's end is noticed with a delay
-			return ctx.Err()
-		}
-		longCtx, stop := context.WithCancel(t.Context())
-		go func() { _ = g.do(longCtx, "key", work) }()
-		shortCtx, leave := context.WithTimeout(t.Context(), time.Second)
-		defer leave()
-		if err := g.do(shortCtx, "key", work); !errors.Is(err, context.DeadlineExceeded) || cancelled.Load() != 0 {
-			t.Errorf("first caller to leave: %v, %d cancelled; want its deadline and running work", err, cancelled.Load())
-		}
-		stop()
-		synctest.Wait()
-		if cancelled.Load() != 1 {
-			t.Error("work without a waiting caller was not cancelled")
-		}
-		if err := g.do(t.Context(), "key", func(context.Context) error { return nil }); err != nil {
-			t.Errorf("new work after the cancelled one: %v", err)
-		}
-		g.close()
-		if err := g.do(t.Context(), "key", work); !errors.Is(err, errClosed) {
-			t.Errorf("after close: %v, want %v", err, errClosed)
-		}
-	})
-}
 
 // noContainers is the container store of a containerd without containers.
 type noContainers struct{ containers.Store }
@@ -194,55 +136,6 @@ func TestParentOf(t *testing.T) {
 	}
 }
 
-func TestCredentialsAreSentOnlyToTheirRegistry(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct {
-		image, host string
-		auth        *modelv1.RegistryAuth
-		want        string // user, secret and bearer
-	}{
-		{"registry.test:5000/a/b:1", "registry.test:5000", nil, "//"},
-		{"registry.test:5000/a/b:1", "registry.test:5000", &modelv1.RegistryAuth{Registry: "registry.test:5000", Username: "u", Password: []byte("p")}, "u/p/"},
-		{"registry.test:5000/a/b:1", "registry.test:5000", &modelv1.RegistryAuth{Registry: "registry.test", Username: "u", Password: []byte("p")}, "//"},
-		{"registry.test/a", "mirror.test", &modelv1.RegistryAuth{Registry: "registry.test", Username: "u", Password: []byte("p")}, "//"},
-		{"registry.test/a", "registry.test", &modelv1.RegistryAuth{Registry: "registry.test", Username: "u", IdentityToken: []byte("t")}, "/t/"},
-		{"registry.test/a", "registry.test", &modelv1.RegistryAuth{Registry: "registry.test", Username: "u", Password: []byte("p"), RegistryToken: []byte("b")}, "//b"},
-		{"alpine", "registry-1.docker.io", &modelv1.RegistryAuth{Registry: "docker.io", Username: "u", Password: []byte("p")}, "u/p/"},
-		{"alpine", "docker.io", &modelv1.RegistryAuth{Registry: "docker.io", Username: "u", Password: []byte("p")}, "u/p/"},
-		{"registry.test/a", "docker.io", &modelv1.RegistryAuth{Registry: "registry.test", Username: "u", Password: []byte("p")}, "//"},
-	} {
-		c := credentialsFor(tt.image, tt.auth)
-		user, secret, err := c.forHost(tt.host)
-		hosts, herr := c.withBearer(docker.ConfigureDefaultRegistries())(tt.host)
-		if err != nil || herr != nil {
-			t.Fatal(err, herr)
-		}
-		bearer := strings.TrimPrefix(hosts[0].Header.Get("Authorization"), "Bearer ")
-		if got := user + "/" + secret + "/" + bearer; got != tt.want {
-			t.Errorf("%s at %s with %v: %q, want %q", tt.image, tt.host, tt.auth.GetRegistry(), got, tt.want)
-		}
-	}
-}
-
-func TestDifferentCredentialsDoNotShareADownload(t *testing.T) {
-	t.Parallel()
-	seen := map[string]*modelv1.RegistryAuth{}
-	for _, auth := range []*modelv1.RegistryAuth{
-		nil,
-		{Registry: "r.test", Username: "u", Password: []byte("p")},
-		{Registry: "r.test", Username: "up"},
-		{Registry: "r.test", Username: "u", Password: []byte("q")},
-		{Registry: "r.test", IdentityToken: []byte("p")},
-		{Registry: "r.test", RegistryToken: []byte("p")},
-	} {
-		d := credentialsFor("r.test/a", auth).digest()
-		if was, had := seen[d]; had {
-			t.Errorf("credentials %v have the same digest as %v", auth, was)
-		}
-		seen[d] = auth
-	}
-}
-
 func TestHangingCallTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(ctx context.Context, _ string, _, _ any, _ *grpc.ClientConn, _ ...grpc.CallOption) error {
@@ -260,46 +153,6 @@ func TestHangingCallTimesOut(t *testing.T) {
 		err = withCallTimeout(ctx, "/containerd.services.tasks.v1.Tasks/Wait", nil, nil, nil, hang)
 		if took := time.Since(begin); took != 10*callTimeout || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Wait call: %v after %v, want the caller's deadline", err, took)
-		}
-	})
-}
-
-func TestImageInUseIsNotRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var l imageLocks
-		first, err := l.use(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		second, err := l.use(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		first()
-		if _, ok := l.remove("a"); ok {
-			t.Error("an image in use can be removed")
-		}
-		second()
-		done, ok := l.remove("a")
-		if !ok {
-			t.Fatal("an image that is not in use cannot be removed")
-		}
-		if _, ok := l.remove("a"); ok {
-			t.Error("an image can be removed twice at the same time")
-		}
-		ctx, stop := context.WithTimeout(t.Context(), time.Second)
-		defer stop()
-		if _, err := l.use(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("use during the removal: %v, want the deadline", err)
-		}
-		time.AfterFunc(time.Second, done)
-		third, err := l.use(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		third()
-		if len(l.users) != 0 || len(l.removing) != 0 {
-			t.Errorf("%d users and %d removals left, want none", len(l.users), len(l.removing))
 		}
 	})
 }

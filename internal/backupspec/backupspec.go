@@ -1,6 +1,6 @@
 // Package backupspec describes the jobs that back up and restore volumes: their image, arguments, secrets and results.
 //
-// Package cli/volume/backup creates the jobs, agent/containerd makes the image, and cli/backuptask runs restic in it.
+// Package cli/volume/backup creates the jobs, agent/containerd/images makes the image, and cli/backuptask runs restic in it.
 //
 // Invariant: stored services contain the arguments, so a later version reads those of each earlier one.
 package backupspec

@@ -2,7 +2,7 @@
 // skep-verify and skep-restic. They are a zip archive at the end of the program, with the comment "skep-runtime ID". ID has 16 hexadecimal
 // digits, and changes with the programs.
 //
-// Packages supervisor and verifier start them, and agent/containerd puts skep-restic into an image.
+// Packages supervisor and verifier start them, and agent/containerd/images puts skep-restic into an image.
 //
 // Invariants: a directory with the name ID is complete. It stays while a process runs one of its programs, because a
 // shim starts the runc of its own directory until its container is removed.

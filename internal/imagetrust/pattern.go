@@ -3,7 +3,7 @@
 //	proof, whyNot := imagetrust.Prove(trust, image, signatures)
 //	verdict := imagetrust.Judge(trust, image, proofs)
 //
-// [Add], [Remove] and [Enforce] change the rules. Package agent/containerd reads signatures from registries, package verifier
+// [Add], [Remove] and [Enforce] change the rules. Package agent/containerd/images reads signatures from registries, package verifier
 // verifies those of identities, and package manager/control stores the proofs with the services.
 //
 // Invariants: it is pure. A verdict depends only on the present rules and on proofs, so it needs no registry. A signed
