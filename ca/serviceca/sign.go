@@ -24,7 +24,7 @@ const backdate = time.Hour
 
 var leafUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 
-// A Subject is a task with the names of its service.
+// A Subject is a task with the names in its certificate.
 type Subject struct {
 	Names *modelv1.ServiceNames
 	Task  id.ID

@@ -57,7 +57,7 @@ func StillWithheld(w *modelv1.WithheldNames, running, next *modelv1.TaskTemplate
 	}
 	w.Aliases = slices.DeleteFunc(w.Aliases, func(alias string) bool { return hasAlias(next, alias) && !hasAlias(running, alias) })
 	w.Hostnames = slices.DeleteFunc(w.Hostnames, func(name string) bool { return hostnameOf(next) == name && hostnameOf(running) != name })
-	if slices.Contains(w.GetHostnames(), hostnameOf(next)) { // unlike an alias, it would enter a new network without being named
+	if HasHostname(w, next) { // unlike an alias, it would enter a new network without being named
 		return w
 	}
 	for _, m := range next.GetNetworks() {
@@ -89,9 +89,14 @@ func WithholdsAlias(w *modelv1.WithheldNames, alias string) bool {
 	return slices.Contains(w.GetAliases(), strings.ToLower(alias))
 }
 
+// HasHostname reports whether w, which may be nil, has the host name of a template.
+func HasHostname(w *modelv1.WithheldNames, t *modelv1.TaskTemplate) bool {
+	return slices.Contains(w.GetHostnames(), hostnameOf(t))
+}
+
 // WithholdsHostname reports whether the host name of a template must not resolve in one of its networks.
 func WithholdsHostname(w *modelv1.WithheldNames, t *modelv1.TaskTemplate) bool {
-	return slices.Contains(w.GetHostnames(), hostnameOf(t)) && slices.ContainsFunc(t.GetNetworks(), func(m *modelv1.NetworkMembership) bool { return WithholdsIn(w, m) })
+	return HasHostname(w, t) && slices.ContainsFunc(t.GetNetworks(), func(m *modelv1.NetworkMembership) bool { return WithholdsIn(w, m) })
 }
 
 // Unresolved returns the names of a template that w keeps out of one of its networks, sorted.

@@ -23,7 +23,6 @@ import (
 	"github.com/skep-project/skep/internal/ratelimit"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -140,9 +139,9 @@ func (s *Server) accept(node, task id.ID) (x signing, err error) {
 	case template.GetIdentity() == nil:
 		return x, rpc.Errorf(errdefs.ErrPermissionDenied, "task %s has no identity", task.Short())
 	}
-	name, c := snap.IdentityName(svc), snap.Cluster()
+	c := snap.Cluster()
 	x = signing{Server: s, cluster: c, node: node, identity: template.GetIdentity(), now: time.Now()}
-	x.who = serviceca.Subject{Names: serviceca.NamesOf(c, name, teamspec.WithoutAliases(snap.WithheldNames(t.Service), template), snap.TeamOf), Task: task}
+	x.who = serviceca.Subject{Names: serviceca.NewNamer(snap, svc, template).Names(serviceca.Task{ID: task, Node: t.Node, Slot: t.Slot}), Task: task}
 	x.signer, err = s.signerOf(c.GetServiceCa())
 	return x, err
 }
