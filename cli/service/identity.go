@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/identityspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -47,14 +49,27 @@ func newIdentityOptions(i *modelv1.ServiceIdentity) *identityOptions {
 // identityNames are those in the certificates of a service.
 type identityNames struct {
 	SpiffeID, CommonName string
-	DNSNames             []string
+	// DNSNames are in the certificates of all tasks.
+	DNSNames []string
+	// Hostname is the host name of the template, with its placeholders, if the certificate of each task has the task's host name.
+	Hostname string `json:",omitempty"`
 }
 
-func newIdentityNames(n *modelv1.ServiceNames) *identityNames {
+func newIdentityNames(v *controlv1.ServiceView) *identityNames {
+	n, host := v.GetIdentity(), v.GetTemplate().GetContainer().GetHostname()
 	if n == nil {
 		return nil
 	}
-	return &identityNames{n.GetSpiffeId(), n.GetCommonName(), n.GetDnsNames()}
+	out := &identityNames{SpiffeID: n.GetSpiffeId(), CommonName: n.GetCommonName()}
+	for _, name := range n.GetDnsNames() {
+		if strings.EqualFold(name, host) {
+			out.Hostname = host
+		}
+		if !servicespec.HasPlaceholders(name) {
+			out.DNSNames = append(out.DNSNames, name)
+		}
+	}
+	return out
 }
 
 func prettyIdentity(d *formatter.Details, v *controlv1.ServiceView) {
@@ -62,14 +77,20 @@ func prettyIdentity(d *formatter.Details, v *controlv1.ServiceView) {
 	if i == nil {
 		return
 	}
-	d.Field("SPIFFE ID", v.GetIdentity().GetSpiffeId())
-	d.Field("DNS Names", strings.Join(v.GetIdentity().GetDnsNames(), " "))
+	service, names := v.GetService().GetSpec().GetName(), cmp.Or(newIdentityNames(v), &identityNames{})
+	d.Field("SPIFFE ID", names.SpiffeID)
+	d.Field("DNS Names", strings.Join(names.DNSNames, " "))
+	if host := v.GetTemplate().GetContainer().GetHostname(); names.Hostname != "" {
+		d.Field("Host Name", host+", in the certificate of each task")
+	} else if host != "" {
+		d.Field("Host Name", host+", missing from certificates; see ctl explain "+service)
+	}
 	d.Field("Options", strings.Join(identityspec.Options(i), ","))
 	d.Field("Command", i.GetCommand())
 	for _, t := range i.GetTokens() {
 		d.Field("Token", fmt.Sprintf("%s, for %s", t.GetName(), strings.Join(t.GetAudience(), " ")))
 	}
-	d.Field("Certificates", "see ctl service cert ls "+v.GetService().GetSpec().GetName())
+	d.Field("Certificates", "see ctl service cert ls "+service)
 }
 
 var certificateTable = formatter.Table{

@@ -184,7 +184,7 @@ func newObject(v *controlv1.ServiceView) object {
 		Revision:      revision{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()},
 		Removing:      svc.GetRemoving(),
 		ImageTrust:    newImageTrust(v),
-		Identity:      newIdentityNames(v.GetIdentity()),
+		Identity:      newIdentityNames(v),
 	}
 	if v.GetPreviousTemplate() != nil {
 		o.PreviousSpec = &previousSpec{newTemplate(svc.GetSpec(), v.GetPreviousTemplate())}

@@ -3,6 +3,8 @@ package control
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -15,7 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/control/request"
@@ -104,13 +106,47 @@ func servicesWithIdentity(snap *store.Snapshot) (names []string) {
 	return names
 }
 
-// namesInCertificates returns nil for a template without an identity.
+// namesInCertificates returns nil if the target template t has no identity. If every task gets its own host name, the last DNS
+// name is the host name of t, with its placeholders.
 func namesInCertificates(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate) *modelv1.ServiceNames {
 	if t.GetIdentity() == nil {
 		return nil
 	}
-	t = teamspec.WithoutAliases(snap.WithheldNames(idOf(svc.GetId())), t)
-	return serviceca.NamesOf(snap.Cluster(), snap.IdentityName(svc), t, snap.TeamOf)
+	names, host := serviceca.NewNamer(snap, svc, t).Shared(), t.GetContainer().GetHostname()
+	if !servicespec.HasPlaceholders(host) {
+		host = strings.ToLower(host)
+	}
+	if host != "" && !slices.Contains(names.GetDnsNames(), host) && display.MissingHostname(snap, svc) == "" {
+		names.DnsNames = append(names.DnsNames, host)
+	}
+	return names
+}
+
+// hostnameWarnings returns a warning for each service whose certificates lack a host name because of this change. A new service
+// takes its name from the tasks of other services.
+func (a *admission) hostnameWarnings() (warnings []string) {
+	before, name := a.tx.Base(), a.svc.GetSpec().GetName()
+	if fault := display.MissingHostname(a.tx.Snapshot, a.svc); fault != "" && fault != display.MissingHostname(before, a.old) {
+		warnings = append(warnings, fmt.Sprintf("service %s: %s", name, fault))
+	}
+	if a.old != nil {
+		return warnings
+	}
+	hasName := func(snap *store.Snapshot, svc *modelv1.Service) bool {
+		for host, err := range display.CertifiedHostnames(snap, svc) {
+			if err == nil && strings.EqualFold(host, name) {
+				return true
+			}
+		}
+		return false
+	}
+	for other := range before.Services() {
+		if !other.GetRemoving() && hasName(before, other) && !hasName(a.tx.Snapshot, other) {
+			warnings = append(warnings, fmt.Sprintf("service %s: a task of service %s has this host name, and its certificate loses the name at the next renewal; "+
+				"to prevent that, remove service %[1]s and choose another name", name, other.GetSpec().GetName()))
+		}
+	}
+	return warnings
 }
 
 // identityWarnings returns a warning for a new identity whose program is not told of renewals. A job can end before the first one.

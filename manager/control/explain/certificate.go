@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,4 +26,12 @@ func (e *explainer) certificateFault(t *store.Task) reason {
 		r.evidence = append(r.evidence, "the end of the certificate: "+formatTime(c.GetNotAfter()))
 	}
 	return r
+}
+
+// missingHostname adds why the certificates of a service lack the host name of a task.
+func (e *explainer) missingHostname(svc *modelv1.Service) {
+	if fault := display.MissingHostname(e.snap, svc); fault != "" {
+		name := svc.GetSpec().GetName()
+		e.add(rankNoted, name+": "+fault, "ctl service inspect --pretty "+name, "this matters only for clients that connect to a single task by its host name")
+	}
 }

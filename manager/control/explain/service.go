@@ -60,6 +60,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
 	e.outdatedFiles(svc)
+	e.missingHostname(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
 	e.limitedPorts(svc, tasks)

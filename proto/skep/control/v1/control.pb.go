@@ -3534,7 +3534,7 @@ type ServiceView struct {
 	LeftOut uint64 `protobuf:"varint,10,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// The image of template, and then the other images that tasks have. Empty: the swarm has no rules for images.
 	Images []*ImageVerdict `protobuf:"bytes,11,rep,name=images,proto3" json:"images,omitempty"`
-	// Absent: template has no identity.
+	// Absent: template has no identity. If each task gets its host name, dns_names has that name with its placeholders.
 	Identity      *v1.ServiceNames `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
