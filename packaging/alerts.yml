@@ -73,7 +73,7 @@ groups:
         expr: max by (service) (skep_cluster_service_down and on (job, instance) skep_raft_has_leader == 1)
         for: 1m
         annotations:
-          summary: "The service {{ $labels.service }} has no running task, or its tasks crash again and again. The command ctl explain shows the reason."
+          summary: "The service {{ $labels.service }} has no available task, or its tasks crash again and again. The command ctl explain shows the reason."
       - alert: SkepServiceLacksTasks
         # Not "for": each task that runs for a moment in a crash loop would restart its time.
         expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10

@@ -1,11 +1,13 @@
 package servicespec
 
 import (
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -33,11 +35,19 @@ func (f *findings) health(h *modelv1.HealthCheck) {
 		f.Check(err == nil, "health check: %v", err)
 		f.Check(len(h.GetTest()) == 0, "health check: want a probe (HTTP or TCP) or a test, not both")
 	}
+	_, known := modelv1.HealthAction_name[int32(h.GetAction())]
+	f.Check(known, "health check action %d: want restart or withdraw", h.GetAction())
+	f.Check(!containerspec.Withdraws(h) || !slices.Equal(h.GetTest(), []string{containerspec.TestNone}), "health check NONE: the action withdraw needs a check")
 	f.healthTime("interval", h.GetInterval())
 	f.healthTime("timeout", h.GetTimeout())
 	f.healthTime("start period", h.GetStartPeriod())
 	f.healthTime("start interval", h.GetStartInterval())
 	f.Check(h.GetRetries() <= maxHealthRetries, "health check retries %d: at most %d", h.GetRetries(), maxHealthRetries)
+}
+
+// healthAction refuses to withdraw the tasks of a job. Such a task would stay for ever, and its run would not end.
+func (f *findings) healthAction(spec *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
+	f.Check(!servicemode.IsJob(spec) || !containerspec.Withdraws(t.GetContainer().GetHealth()), "health check action withdraw: the tasks of a job cannot be withdrawn; want restart")
 }
 
 func (f *findings) healthTime(what string, nanos int64) {

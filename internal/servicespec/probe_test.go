@@ -15,6 +15,8 @@ func TestAnInvalidProbeIsRefused(t *testing.T) {
 		"port 65616":    {Probe: &modelv1.HealthProbe{Port: 65616}},
 		`path "up"`:     {Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "up"}},
 		`path "/\r\nA"`: {Probe: &modelv1.HealthProbe{Port: 80, HttpPath: "/\r\nA"}},
+		"action 7":      {Action: 7},
+		"needs a check": {Action: modelv1.HealthAction_HEALTH_ACTION_WITHDRAW, Test: []string{"NONE"}},
 		"not both":      {Probe: &modelv1.HealthProbe{Port: 80}, Test: []string{"NONE"}},
 	} {
 		var f findings

@@ -54,6 +54,7 @@ func Complete(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.Se
 		f.template(tpl)
 		f.snapshots(tpl.GetContainer().GetMounts(), spec)
 		f.plugin(spec, tpl)
+		f.healthAction(spec, tpl)
 		for _, err := range validateRunnable(tpl, spec) {
 			f.Check(false, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 		}

@@ -25,6 +25,8 @@ type Task struct {
 	// RanAt is the time at which the task began to run, or 0.
 	RanAt  int64
 	Memory *modelv1.SlotMemory
+	// Readiness is the last one that the task has reported, also after its end. It can be nil.
+	Readiness *modelv1.Readiness
 	// Reason is that of the last change of Desired that had one, or why the task waits for a node.
 	Reason string
 	// Role is UNSPECIFIED for a task from below feature level 4. Read then infers role and memory.
@@ -36,8 +38,8 @@ type Task struct {
 	Interrupted bool
 	// MayRun is true for a task of an exclusive service that has not ended, until the leases of its node have.
 	MayRun bool
-	// Withdrawn is true if the task must not start on its node, because the pin that it was placed for has ended.
-	Withdrawn bool
+	// Unpinned is true if the task must not start on its node, because the pin that it was placed for has ended.
+	Unpinned bool
 	// Displaced is true if another node gets a cluster volume of the task that only one node can have.
 	Displaced bool
 	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.
@@ -80,7 +82,7 @@ func (t *Task) Ended() bool { return taskstate.Terminal(t.Observed) }
 // Held reports whether t is a successor that its node prepares without starting it.
 func (t *Task) Held() bool { return t.Role == modelv1.TaskRole_TASK_ROLE_HELD }
 
-// Live reports whether t has that class. It is false for nil, as are Placed, Runs, Leaves and EndedByItself.
+// Live reports whether t has that class. It is false for nil, as are Placed, Runs, Available, Withdrawn, Leaves and EndedByItself.
 func (t *Task) Live() bool { return t != nil && t.Class == Live }
 
 // Placed reports whether t is live and has a node.
@@ -88,6 +90,19 @@ func (t *Task) Placed() bool { return t.Live() && !t.Node.IsZero() }
 
 // Runs reports whether t is live and was last seen running.
 func (t *Task) Runs() bool { return t.Live() && t.Observed == taskstate.Running && !t.ProgramEnded }
+
+// Available reports whether t runs and gets connections.
+func (t *Task) Available() bool { return t.Runs() && taskstate.Available(t.Observed, t.Readiness) }
+
+// Withdrawn reports whether t is live, and keeps running although it fails its health check.
+func (t *Task) Withdrawn() bool {
+	return t.Live() && taskstate.Withdrawn(t.Observed, t.Readiness) && !t.ProgramEnded
+}
+
+// FailsCheck reports whether t is withdrawn, or was when a manager asked it to stop.
+func (t *Task) FailsCheck() bool {
+	return t.Readiness.GetWithdrawn() && (t.Wanted() || t.Readiness.GetAt() <= t.DesiredAt)
+}
 
 // Leaves reports whether t runs until it has a successor on another node.
 func (t *Task) Leaves() bool { return t.Live() && t.StopReason != "" }

@@ -2,7 +2,8 @@
 //
 // A task only moves forward: PENDING, ASSIGNED, ACCEPTED … RUNNING, then one terminal
 // state. The order is total, and Join keeps the later of two observations. So reports can
-// arrive twice or in any order.
+// arrive twice or in any order. The readiness of a task is a fact beside its state. It changes in
+// both directions, and a sequence number orders the changes.
 //
 // The package contains only pure functions, without clock or store.
 package taskstate
@@ -59,16 +60,18 @@ func Parse(name string) (State, bool) {
 }
 
 // Supersedes reports whether next is a later observation than old. It has a later state, or the same state and a better
-// answer to the probe. An observation of the end of a task never changes. Either may be nil.
+// answer to the probe or a newer readiness. An observation of the end of a task never changes. Either may be nil.
 func Supersedes(next, old *modelv1.TaskStatus) bool {
 	if next.GetState() != old.GetState() {
 		return next.GetState() > old.GetState()
 	}
-	return next.GetProbeAnswer() > old.GetProbeAnswer() && !Terminal(old.GetState())
+	hasNews := next.GetProbeAnswer() > old.GetProbeAnswer() || next.GetReadiness().GetSequence() > old.GetReadiness().GetSequence()
+	return hasNews && !Terminal(old.GetState())
 }
 
 // Join returns the later of two observations, and a if neither supersedes the other. Exit code,
-// error and container id come from the same observation as the state. Either may be nil.
+// error and container id come from the same observation as the state. A later observation keeps
+// the readiness of a if that is newer. Either may be nil.
 func Join(a, b *modelv1.TaskStatus) *modelv1.TaskStatus {
 	switch {
 	case a == nil:
@@ -76,7 +79,7 @@ func Join(a, b *modelv1.TaskStatus) *modelv1.TaskStatus {
 	case !Supersedes(b, a):
 		return a
 	}
-	return b
+	return WithReadiness(b, a.GetReadiness())
 }
 
 // HasContainer reports whether a task has a container, or had one that has exited.

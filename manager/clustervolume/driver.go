@@ -37,7 +37,7 @@ func serviceOf(snap *store.Snapshot, driver string, role func(*modelv1.Container
 // nodes, by slot and age. The description of a node has no part in that, so a worker cannot attract calls with secrets.
 func Controllers(snap *store.Snapshot, driver string) (tasks []*store.Task) {
 	for t := range snap.TasksByService(asID(ControllerService(snap, driver).GetId())) {
-		runs := t.Observed == taskstate.Running && t.HoldsReplica() && isReady(snap.Node(t.Node))
+		runs := t.Available() && isReady(snap.Node(t.Node))
 		if runs && containerOf(snap, t.Service, t.Revision).GetCsiController() == driver {
 			tasks = append(tasks, t)
 		}

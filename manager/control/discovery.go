@@ -5,6 +5,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -59,7 +60,7 @@ func discoveredTask(v *controlv1.TaskView) *controlv1.TaskView {
 		ServiceName: v.GetServiceName(), NodeName: v.GetNodeName(), NodeAddress: v.GetNodeAddress(), Image: v.GetImage(), UnknownSince: v.GetUnknownSince(),
 	}
 	if status != nil {
-		out.Task.Status = &modelv1.TaskStatus{State: status.GetState(), At: status.GetAt(), ExitCode: status.ExitCode}
+		out.Task.Status = &modelv1.TaskStatus{State: status.GetState(), At: status.GetAt(), ExitCode: status.ExitCode, Readiness: taskstate.ReadinessWithoutReason(status)}
 	}
 	return out
 }

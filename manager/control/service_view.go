@@ -4,7 +4,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/sickness"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -52,7 +51,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 
 // awaitingNodes counts the tasks of a service for which display.AwaitsNode is true.
 func (v serviceViewer) awaitingNodes(service id.ID) (count int) {
-	if v.lost[service] == 0 {
+	if count := v.snap.ServiceCount(service); v.lost[service] == 0 && count.Running == count.Wanted { // else a withdrawn task can wait
 		return 0
 	}
 	for t := range v.snap.TasksByService(service) {
@@ -72,7 +71,7 @@ func (v serviceViewer) leftOut(svc *modelv1.Service) uint64 {
 	return uint64(len(v.coverage.LeftOut(svc)))
 }
 
-// countLostTasks counts, for each service, the tasks whose last reported state is RUNNING, although
+// countLostTasks counts, for each service, the tasks that were last reported as available, although
 // their node is down, has rebooted since, or has seen the end of their program.
 func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 	var counts map[id.ID]int
@@ -83,7 +82,7 @@ func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 		}
 		for t := range snap.TasksByNode(idOf(n.GetId())) {
 			gone := down || display.EndedByReboot(t, reboot) || sickness.OfTask(n.GetStatus(), t.ID).GetProgramEnded()
-			if t.HoldsReplica() && t.Observed == taskstate.Running && gone {
+			if t.Available() && gone {
 				if counts == nil {
 					counts = make(map[id.ID]int)
 				}

@@ -30,6 +30,9 @@ func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) 
 			if task.GetStatus().GetProbeAnswer() != 0 && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Sixth {
 				task.Status.ProbeAnswer = modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED // the same
 			}
+			if task.GetStatus().GetReadiness() != nil && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Sixth {
+				task.Status.Readiness = nil // the same
+			}
 		}
 		b.add(r)
 		b.urgent = b.urgent || preparesSuccessor(agg.cfg.Store.Snapshot(), r)

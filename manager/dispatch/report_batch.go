@@ -157,7 +157,8 @@ func appendReports(ops []*logv1.Operation, r *logv1.Reports) []*logv1.Operation 
 // taskObservation returns a report in the format of the log, with times relative to at.
 func taskObservation(tr *dispatchv1.TaskReport, at int64) *logv1.TaskObservation {
 	st := tr.GetStatus()
-	if st.GetError() != "" || st.GetAgentAt() == 0 || st.GetProbeAnswer() != 0 {
+	hasHealth := st.GetProbeAnswer() != 0 || st.GetReadiness() != nil
+	if st.GetError() != "" || st.GetAgentAt() == 0 || hasHealth {
 		return &logv1.TaskObservation{Task: tr.GetTask(), Status: st}
 	}
 	return &logv1.TaskObservation{Task: tr.GetTask(), State: st.GetState(), AgentAt: st.GetAgentAt() - at, ExitCode: st.ExitCode}

@@ -184,8 +184,20 @@ func sanitizeStatus(s *modelv1.TaskStatus) *modelv1.TaskStatus {
 	}
 	return &modelv1.TaskStatus{
 		State: s.GetState(), ProbeAnswer: answer, At: s.GetAt(), AgentAt: s.GetAgentAt(), ExitCode: s.ExitCode,
-		Error: rpc.OneLine(s.GetError(), maxReason), RegistryUnreachable: s.GetRegistryUnreachable(),
+		Error: rpc.OneLine(s.GetError(), maxReason), RegistryUnreachable: s.GetRegistryUnreachable(), Readiness: sanitizeReadiness(s.GetReadiness()),
 	}
+}
+
+// sanitizeReadiness returns nil for a readiness without a sequence number. It drops the time, which the store sets.
+func sanitizeReadiness(r *modelv1.Readiness) *modelv1.Readiness {
+	if r.GetSequence() == 0 {
+		return nil
+	}
+	out := &modelv1.Readiness{Sequence: r.GetSequence(), Withdrawn: r.GetWithdrawn()}
+	if r.GetWithdrawn() {
+		out.Reason = rpc.OneLine(r.GetReason(), maxReason)
+	}
+	return out
 }
 
 // maxSockets limits the sockets for Docker's API in a description. Further ones are dropped.

@@ -172,6 +172,7 @@ func TestSanitizeKeepsEveryField(t *testing.T) {
 	d, status := &modelv1.NodeDescription{}, &modelv1.TaskStatus{}
 	fill(d.ProtoReflect())
 	fill(status.ProtoReflect())
+	status.Readiness.At = 0 // the store sets it
 	plugin, volume := &modelv1.CSINode{}, &modelv1.ClusterVolumeReport{}
 	fill(plugin.ProtoReflect())
 	fill(volume.ProtoReflect())
@@ -216,6 +217,8 @@ func fill(m protoreflect.Message) {
 			m.Set(f, protoreflect.ValueOfInt32(1))
 		case f.Kind() == protoreflect.Uint32Kind:
 			m.Set(f, protoreflect.ValueOfUint32(1))
+		case f.Kind() == protoreflect.Uint64Kind:
+			m.Set(f, protoreflect.ValueOfUint64(1))
 		default:
 			m.Set(f, protoreflect.ValueOfInt64(1))
 		}

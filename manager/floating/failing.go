@@ -72,9 +72,9 @@ func (h *HostPorts) RefusedAsLimited(holder *modelv1.Node, svc *modelv1.Service)
 // A Publisher is a service with what can answer at its host ports.
 type Publisher struct {
 	Service id.ID
-	// Running contains the running tasks of all revisions.
+	// Running contains the available tasks of all revisions.
 	Running []*store.Task
-	// Revisions contains the revisions of those tasks, or else the target revision. It omits a revision without host ports.
+	// Revisions contains the revisions of the running tasks, or else the target revision. It omits a revision without host ports.
 	Revisions []*modelv1.Revision
 }
 
@@ -84,7 +84,10 @@ func PublisherOf(snap *store.Snapshot, svc *modelv1.Service) Publisher {
 	var numbers []uint64
 	for t := range snap.TasksByService(p.Service) {
 		if isRunning(t) {
-			p.Running, numbers = append(p.Running, t), append(numbers, t.Revision)
+			numbers = append(numbers, t.Revision)
+		}
+		if t.Available() {
+			p.Running = append(p.Running, t)
 		}
 	}
 	if len(numbers) == 0 {
@@ -129,7 +132,7 @@ func (h *HostPorts) runsTaskWithPort(n *modelv1.Node, port portspec.Port) bool {
 	isPort := func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == port }
 	for t := range h.snap.TasksByNode(id.ID(n.GetId())) {
 		template := h.snap.Revision(t.Service, t.Revision).GetTemplate()
-		if isRunning(t) && len(template.GetNetworks()) > 0 && slices.ContainsFunc(template.GetHostPorts(), isPort) {
+		if t.Available() && len(template.GetNetworks()) > 0 && slices.ContainsFunc(template.GetHostPorts(), isPort) {
 			return true
 		}
 	}

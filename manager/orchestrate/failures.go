@@ -70,7 +70,7 @@ func (p *planner) forgetRejections(revision uint64, rejectedAt map[id.ID]int64) 
 func (p *planner) startingTasks(revision uint64) map[id.ID]int {
 	count := make(map[id.ID]int)
 	for i := range p.Tasks {
-		if t := &p.Tasks[i]; t.Revision == revision && t.Placed() && !t.Runs() {
+		if t := &p.Tasks[i]; t.Revision == revision && t.Placed() && !t.Runs() && !t.Withdrawn() {
 			count[t.Node]++
 		}
 	}

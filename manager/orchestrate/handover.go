@@ -61,7 +61,9 @@ func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
 // handOver takes the next step in a slot with a successor: it stops the incumbent, or lets the successor take over.
 func (p *planner) handOver(s *plannedSlot, plan *SlotPlan) {
 	old, next := s.Incumbent, s.Successor
-	if old.Live() && p.prepared(next) && !p.mustWait(s) {
+	// A drain does not wait for a successor that is as good as the task that it replaces.
+	bothWithdrawn := old.Leaves() && old.Withdrawn() && next.Withdrawn()
+	if old.Live() && (p.prepared(next) || bothWithdrawn) && !p.mustWait(s) {
 		p.stopIncumbent(s)
 	}
 	switch {
@@ -89,10 +91,14 @@ func (p *planner) prepared(t *Task) bool {
 // observe may still serve, and its successor would wait for a stop that may never be confirmed, so it stays.
 func (p *planner) stopIncumbent(s *plannedSlot) {
 	old := s.Incumbent
-	if old.Runs() && !s.Successor.Runs() {
-		if !p.serves(old) || !p.mayInterrupt(s) {
-			return
-		}
+	switch {
+	case !old.Runs(), s.Successor.Available():
+	case !p.observes(old):
+		return
+	case old.Withdrawn(): // its stop interrupts nothing
+	case !p.mayInterrupt(s):
+		return
+	default:
 		p.serving, p.interruptions = p.serving-1, p.interruptions+1
 		old.Interrupted = p.Remembers // older managers do not know the field
 	}
@@ -118,7 +124,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 		return true
 	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false
-	case !old.Live(), next.Runs(): // the slot has nothing better
+	case !old.Live(), next.Available(): // the slot has nothing better
 		return true
 	case old.Leaves(): // of a drain; it leaves its room to a later task of the service that has no node
 		return next.CreatedIndex >= p.newestUnplaced

@@ -24,7 +24,8 @@ type history struct {
 	made int
 	// canaries is the number of canaries of each update.
 	canaries uint64
-	// faults has the state in which the tasks of a broken revision end, or PENDING if they find no node.
+	// faults has the state in which the tasks of a broken revision end, PENDING if they find no node, or STARTING if they
+	// never pass their check and are withdrawn.
 	faults map[uint64]taskstate.State
 	// deleted has the tasks that a history of 1 would not contain.
 	deleted map[id.ID]bool
@@ -69,7 +70,7 @@ func (h *history) tick() int64 {
 }
 
 func (h *history) serves(t Task) bool {
-	return t.Observed == taskstate.Running && t.Desired == taskstate.Running && h.Nodes[t.Node].ready()
+	return taskstate.Available(t.Observed, t.Readiness) && t.Desired == taskstate.Running && h.Nodes[t.Node].ready()
 }
 
 func sameSlot(a, b Task) bool { return a.Slot == b.Slot && (a.Slot != 0 || a.Node == b.Node) }
@@ -170,6 +171,11 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 			h.t.Fatalf("task %+v stops without a prepared successor", t)
 		}
 		return n.drained()
+	case u.Desired == taskstate.Shutdown && t.Role == roleIncumbent && taskstate.Withdrawn(t.Observed, t.Readiness) && n.ready() && !n.drained() &&
+		(t.MayRun || !h.Service.GetSpec().GetExclusive()):
+		if !beside(func(o Task) bool { return o.Wanted() && !o.Ended() }) {
+			h.t.Fatalf("the withdrawn task %+v stops without a successor", t)
+		}
 	}
 	return false
 }
@@ -230,6 +236,12 @@ func (h *history) act(t *Task) bool {
 		next = taskstate.Ready
 	case fault == taskstate.Failed && next == taskstate.Running:
 		next = fault
+	case fault == taskstate.Starting && next == taskstate.Running:
+		if t.Readiness != nil {
+			return false
+		}
+		next = fault
+		h.setWithdrawn(t, true)
 	case t.Observed == next:
 		return false
 	}
@@ -237,6 +249,10 @@ func (h *history) act(t *Task) bool {
 		t.RanAt, t.Interrupted = t.ObservedAt, t.Interrupted && !t.Wanted()
 	}
 	return true
+}
+
+func (h *history) setWithdrawn(t *Task, withdrawn bool) {
+	t.Readiness = &modelv1.Readiness{Sequence: t.Readiness.GetSequence() + 1, Withdrawn: withdrawn, At: h.tick()}
 }
 
 func (h *history) actAll() (acted bool) {
@@ -294,7 +310,7 @@ func (h *history) step() {
 	case 6, 7:
 		h.Now = h.Now.Add(6 * time.Second)
 	case 8:
-		h.revise(rapid.SampledFrom([]taskstate.State{0, taskstate.Rejected, taskstate.Failed, taskstate.Pending}).Draw(h.t, "fault"))
+		h.revise(rapid.SampledFrom([]taskstate.State{0, taskstate.Rejected, taskstate.Failed, taskstate.Pending, taskstate.Starting}).Draw(h.t, "fault"))
 	case 9:
 		h.edit(func(s *modelv1.Service, now int64) { _ = RollBack(s, now) }) // there may be no previous revision
 	case 10:
@@ -317,6 +333,10 @@ func (h *history) step() {
 		})
 	case 16:
 		h.move(task)
+	case 17, 18:
+		if task.Observed == taskstate.Running && task.Wanted() {
+			h.setWithdrawn(task, !task.Readiness.GetWithdrawn())
+		}
 	}
 	h.Nodes[node.ID] = node
 	h.plan()
@@ -340,6 +360,21 @@ func TestEachStepOfAHistoryKeepsTheInvariants(t *testing.T) {
 		got := h.count(func(t Task) bool { return h.serves(t) && t.Revision == h.Service.GetTarget() })
 		if others := h.count(func(t Task) bool { return t.Wanted() }) - got; got != want || others != 0 || h.Service.GetCurrent() != h.Service.GetTarget() {
 			t.Errorf("%d tasks run the target beside %d others, want %d and none: %v", got, others, want, h.Service)
+		}
+	})
+}
+
+func TestAnUpdateWhoseTasksNeverPassTheirCheckEnds(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		h := drawHistory(t)
+		for i := range h.Tasks {
+			h.setWithdrawn(&h.Tasks[i], rapid.Bool().Draw(t, "withdrawn"))
+		}
+		h.revise(taskstate.Starting)
+		h.settle()
+		if r := rollout.Of(h.Service); r.InProgress || h.Service.GetCurrent() != 1 {
+			t.Errorf("got %v, want an update that is paused or rolled back", h.Service)
 		}
 	})
 }

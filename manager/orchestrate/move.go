@@ -75,10 +75,10 @@ func (p *planner) findMoves() (moves []move) {
 	return moves
 }
 
-// stays reports whether the planner gives up a move. It gives up none whose task it has stopped, or whose successor runs.
+// stays reports whether the planner gives up a move. It gives up none whose task it has stopped, or whose successor is available.
 func (p *planner) stays(m move, halted bool) bool {
 	if !m.moved.Live() || m.Successor.Placed() {
-		return halted && m.moved.Wanted() && !m.Successor.Runs()
+		return (halted || m.Successor.Withdrawn()) && m.moved.Wanted() && !m.Successor.Available()
 	}
 	return halted || m.failure != nil || p.Accepts != nil && !p.Accepts(m.moved.Revision, m.to)
 }
@@ -95,6 +95,9 @@ func (p *planner) failedMove(m move) *Task {
 	if m.Incumbent != m.moved && p.returns(m.plannedSlot) && m.Incumbent.CreatedAt >= m.moved.DesiredAt {
 		return m.Incumbent
 	}
+	if m.failure.Withdrawn() { // it keeps running where it is
+		return nil
+	}
 	return m.failure
 }
 
@@ -105,7 +108,7 @@ func (p *planner) moveProgress(s *plannedSlot) progress {
 	case s.Successor != nil, p.returns(s):
 	case t.Live() && t == s.moved:
 		return waiting
-	case t.Runs(), s.failure != nil && (t.Live() || t.EndedByItself()), p.reader.Exhausted(t):
+	case t.Runs(), t.Withdrawn(), s.failure != nil && (t.Live() || t.EndedByItself()), p.reader.Exhausted(t):
 		return done
 	}
 	return inProgress
@@ -119,6 +122,7 @@ func (p *planner) movePace(s *plannedSlot) progress {
 		return postponed
 	case s.moved == nil:
 		return p.moveProgress(s)
+	case s.Incumbent.Withdrawn(): // it may never return
 	case s.failure != nil && !s.Incumbent.Runs() && !p.reader.Exhausted(s.Incumbent):
 		return inProgress
 	}
@@ -131,7 +135,7 @@ func (p *planner) movesMessage(moved, wanted int, failed *Task) string {
 	total := len(p.svc.GetMoves())
 	switch {
 	case failed != nil:
-		return phrase.MovesFailed(moved, total, fmt.Sprintf("task %s %s", failed.ID, failureText(failed.Observed)))
+		return phrase.MovesFailed(moved, total, fmt.Sprintf("task %s %s", failed.ID, failureText(failed)))
 	case p.rollout.Paused:
 		return phrase.TasksNotMoved(p.svc.GetUpdate().GetMessage())
 	case moved < wanted:

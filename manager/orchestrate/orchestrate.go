@@ -20,6 +20,9 @@
 // stops, and after its end the successor is released. Under start-first the incumbent stops when the successor runs. A
 // drain has turns of its own, and at its deadline the remaining tasks stop at once.
 //
+// A withdrawn task keeps its slot, but does not serve. Planned work treats it like a task that has failed: it replaces the task
+// first and does not wait for its return, and an update counts a new task that is withdrawn as a failure.
+//
 // Invariants:
 //
 //   - A plan stops a task that serves only if its successor runs or is prepared, on a Ready node. The exceptions are a

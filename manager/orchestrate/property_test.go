@@ -61,7 +61,7 @@ func drawSituation(t *rapid.T) Situation {
 				Condition:    rapid.SampledFrom([]string{"", "", "", "has a full disk"}).Draw(t, "node condition")}
 		}
 	}
-	states := []taskstate.State{taskstate.Assigned, taskstate.Preparing, taskstate.Running, taskstate.Running, taskstate.Running,
+	states := []taskstate.State{taskstate.Assigned, taskstate.Preparing, taskstate.Starting, taskstate.Running, taskstate.Running, taskstate.Running,
 		taskstate.Complete, taskstate.Shutdown, taskstate.Failed, taskstate.Rejected, taskstate.Orphaned}
 	desiredStates := []taskstate.State{taskstate.Running, taskstate.Running, taskstate.Shutdown, taskstate.Remove}
 	for n := range rapid.IntRange(0, 14).Draw(t, "tasks") {
@@ -75,6 +75,9 @@ func drawSituation(t *rapid.T) Situation {
 			task.Slot = 0
 		} else if rapid.IntRange(0, 5).Draw(t, "nowhere") == 0 {
 			nowhere(&task)
+		}
+		if task.Observed >= taskstate.Starting && rapid.IntRange(0, 3).Draw(t, "withdrawn") == 0 {
+			isWithdrawn(&task)
 		}
 		task.MayRun = s.Spec.GetExclusive() && !taskstate.Terminal(task.Observed) && !task.Node.IsZero() && rapid.Bool().Draw(t, "may run")
 		out.Tasks = append(out.Tasks, task)
@@ -173,7 +176,7 @@ func TestPlanInvariants(t *testing.T) {
 				if u.Desired == taskstate.Remove {
 					removes++
 				}
-				if u.Desired == taskstate.Shutdown && task.Observed == taskstate.Running && u.Reason == "" && task.Revision != s.Service.GetTarget() && !slotStaysAvailable(s, task) {
+				if u.Desired == taskstate.Shutdown && taskstate.Available(task.Observed, task.Readiness) && u.Reason == "" && task.Revision != s.Service.GetTarget() && !slotStaysAvailable(s, task) {
 					voluntary++
 				}
 			}
@@ -210,7 +213,7 @@ func TestPlanInvariants(t *testing.T) {
 // the slot stays available if task stops.
 func slotStaysAvailable(s Situation, task Task) bool {
 	for _, o := range s.Tasks {
-		if o.Slot == task.Slot && o.ID != task.ID && o.Observed == taskstate.Running && o.Desired <= taskstate.Running {
+		if o.Slot == task.Slot && o.ID != task.ID && taskstate.Available(o.Observed, o.Readiness) && o.Desired <= taskstate.Running {
 			return true
 		}
 	}

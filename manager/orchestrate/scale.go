@@ -69,13 +69,13 @@ func (p *planner) selectNumberedSlots() {
 	}
 }
 
-// sortByWorth sorts slots so that a scale down keeps the first ones: those whose task runs and may stay, evenly
+// sortByWorth sorts slots so that a scale down keeps the first ones: those whose task is available and may stay, evenly
 // spread. The others keep their order.
 func (p *planner) sortByWorth(slots []*plannedSlot) {
 	var staying, leaving, idle []*plannedSlot
 	for _, s := range slots {
 		switch {
-		case !s.Incumbent.Runs():
+		case !s.Incumbent.Available():
 			idle = append(idle, s)
 		case s.Incumbent.Leaves(), s.Incumbent.Unresponsive, s.Incumbent.Stranded:
 			leaving = append(leaving, s)

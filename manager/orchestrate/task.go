@@ -15,8 +15,8 @@ const (
 	roleOverlapping = modelv1.TaskRole_TASK_ROLE_OVERLAPPING
 )
 
-// serves reports whether t runs on a node that confirms it.
-func (p *planner) serves(t *Task) bool { return t.Runs() && p.observes(t) }
+// serves reports whether t is available on a node that confirms it.
+func (p *planner) serves(t *Task) bool { return t.Available() && p.observes(t) }
 
 // observes reports whether the node of t confirms its state.
 func (p *planner) observes(t *Task) bool { return p.Nodes[t.Node].ready() && !t.Unresponsive }
@@ -47,7 +47,7 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 		return slot.Stopping, ""
 	case fault != "":
 		return slot.Evicted, fault + ": its successor starts when its container has surely ended"
-	case t.Withdrawn:
+	case t.Unpinned:
 		return slot.Evicted, "its volume was unpinned before it started"
 	case t.Displaced:
 		return slot.Evicted, "a task on another node needs its cluster volume"

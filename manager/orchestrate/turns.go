@@ -35,6 +35,8 @@ func (p *planner) giveTurns() {
 			p.recovering = true
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
 		case t.Live() && p.awaitsReturn(t):
+		case t.Withdrawn(): // it may never return, so the others wait only for its replacement
+			p.recovering = p.recovering || s.Successor.Placed() && !s.Successor.Withdrawn()
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
 		case p.betweenTasks(s), t.Runs():
@@ -67,7 +69,7 @@ func (p *planner) due(s *plannedSlot) bool {
 
 // interrupted reports whether planned work has stopped a task of s, and no later one has served or failed.
 func (s *plannedSlot) interrupted() bool {
-	return s.Incumbent != nil && s.Incumbent.Interrupted && !s.Incumbent.EndedByItself()
+	return s.Incumbent != nil && s.Incumbent.Interrupted && !s.Incumbent.EndedByItself() && !s.Incumbent.Withdrawn()
 }
 
 // betweenTasks reports whether s has no running task, and waits only for a stop or a start. No other empty slot delays
@@ -143,7 +145,7 @@ func (s *plannedSlot) turnOrder() int {
 		return 2
 	case s.Attempt.EndedByItself(): // a continued update begins where it has failed
 		return 0
-	case s.Incumbent.Runs():
+	case s.Incumbent.Available():
 		return 1
 	}
 	return 0 // the handover interrupts nothing

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"cmp"
+
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -27,11 +29,12 @@ func (p *planner) failed(t *Task) bool {
 		p.rollout.Kind == rollout.Moves && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt())
 }
 
-// firstFailure returns the first monitored incumbent among tasks that has failed, else the first such successor, or nil.
+// firstFailure returns the first monitored incumbent among tasks that has failed or fails its check, else the first such successor,
+// or nil.
 func (p *planner) firstFailure(tasks []Task) (first *Task) {
 	for i := range tasks {
 		t := &tasks[i]
-		if p.failed(t) && p.monitored(t) && (first == nil || first.Role != roleIncumbent && t.Role == roleIncumbent) {
+		if (p.failed(t) || t.FailsCheck()) && p.monitored(t) && (first == nil || first.Role != roleIncumbent && t.Role == roleIncumbent) {
 			first = t
 		}
 	}
@@ -42,7 +45,7 @@ func (p *planner) firstFailure(tasks []Task) (first *Task) {
 func (p *planner) triedAt(s *plannedSlot) int64 {
 	switch t := s.Incumbent; {
 	case s.failure != nil && (s.failure.Role == roleIncumbent || p.outdated(s)):
-		return s.failure.ObservedAt
+		return failedAt(s.failure)
 	case t == nil || !p.rollout.InProgress || !p.monitored(t):
 		return 0
 	case t.EndedByItself():
@@ -52,14 +55,25 @@ func (p *planner) triedAt(s *plannedSlot) int64 {
 	}
 }
 
+// failedAt returns the time from which a failure counts. For a task that has run and is withdrawn, it is the start of the task, so
+// that a check that passes and fails in turns cannot prolong an update.
+func failedAt(t *Task) int64 {
+	if t.FailsCheck() {
+		return cmp.Or(t.RanAt, t.Readiness.GetAt())
+	}
+	return t.ObservedAt
+}
+
 // updateProgress returns the progress of the update in s.
 func (p *planner) updateProgress(s *plannedSlot) progress {
 	switch t := s.Incumbent; {
+	case t.Live() && s.Successor.Withdrawn() && s.Successor.Revision == p.svc.GetTarget(): // it takes over if it returns
+		return done
 	case s.Successor != nil && (p.outdated(s) && s.Successor.Revision == p.svc.GetTarget() || !t.Runs()): // else it belongs to a drain
 		return inProgress
 	case p.outdated(s):
 		return p.attemptProgress(s.Attempt)
-	case t.Runs(), s.failure != nil && s.failure.Role == roleIncumbent: // after a failure, the restart policy decides
+	case t.Runs(), t.Withdrawn(), s.failure != nil && s.failure.Role == roleIncumbent: // after a failure, the restart policy decides
 		return done
 	case !t.EndedByItself() || s.stopping:
 		return inProgress

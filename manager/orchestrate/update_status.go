@@ -77,7 +77,7 @@ func (p *planner) tooManyFailures() (first *Task) {
 
 // fail pauses the update or rolls it back, after task t failed. A rollback is never rolled back.
 func (p *planner) fail(t *Task) {
-	what := fmt.Sprintf("task %s %s", t.ID, failureText(t.Observed))
+	what := fmt.Sprintf("task %s %s", t.ID, failureText(t))
 	switch {
 	case p.rollout.Kind == rollout.Rollback:
 		p.setStatus(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, phrase.RollbackPaused.With(what))
@@ -91,8 +91,11 @@ func (p *planner) fail(t *Task) {
 	}
 }
 
-func failureText(s taskstate.State) string {
-	switch s {
+func failureText(t *Task) string {
+	if t.FailsCheck() && !t.EndedByItself() {
+		return "was withdrawn"
+	}
+	switch t.Observed {
 	case taskstate.Rejected:
 		return "was rejected"
 	case taskstate.Complete:
@@ -151,11 +154,12 @@ func describeBehind(slots int64) string {
 }
 
 // mayProve reports whether a slot that the update has handled or skipped can still get a task of the target revision that runs.
+// The update does not wait for the return of a withdrawn task.
 func (p *planner) mayProve(s *plannedSlot) bool {
 	if p.outdated(s) {
 		return p.skipped(s)
 	}
-	return !p.reader.Exhausted(s.Incumbent)
+	return !p.reader.Exhausted(s.Incumbent) && !s.Incumbent.Withdrawn()
 }
 
 // monitors reports whether the monitoring time of a task that was tried at the given time lasts, and sets the wake time. 0

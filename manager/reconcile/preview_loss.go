@@ -70,7 +70,7 @@ func (p *Preview) loss(service id.ID) Loss {
 	}
 	l, seen := Loss{Service: service, OnlyPerNodeLimit: true}, make(map[slotKey]bool)
 	for t := range snap.TasksByService(service) {
-		if !runsNow(t) || t.Node != p.round.lost && !p.isReady(t.Node) || seen[slotOf(t)] {
+		if !t.Available() || t.Node != p.round.lost && !p.isReady(t.Node) || seen[slotOf(t)] {
 			continue
 		}
 		seen[slotOf(t)] = true

@@ -20,7 +20,7 @@ const maxLoopRun = 30 * time.Second
 
 // missingTasks returns how many tasks each service lacks, by its name. It leaves out jobs, whose tasks are meant to end, and
 // services that lack none. down has a 1 for each service that needs tasks and has no running one, apart from those that run for a
-// moment in a crash loop. lost has the ids of the lost nodes, whose tasks do not count as running.
+// moment in a crash loop. lost has the ids of the lost nodes, whose tasks do not count as running. Neither do withdrawn tasks.
 func missingTasks(snap *store.Snapshot, lost map[string]bool) (missing, down map[string]int) {
 	missing, down = map[string]int{}, map[string]int{}
 	for svc := range snap.Services() {
@@ -59,7 +59,7 @@ func runsBetweenCrashes(snap *store.Snapshot, svc *modelv1.Service, t *store.Tas
 func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]bool) (missing int, running []*store.Task) {
 	tasks := snap.TasksByService(id.ID(svc.GetId()))
 	runs := func(t *store.Task) bool {
-		return t.HoldsReplica() && t.Observed == taskstate.Running && !lost[string(t.Node[:])] &&
+		return t.Available() && !lost[string(t.Node[:])] &&
 			!sickness.OfTask(snap.Node(t.Node).GetStatus(), t.ID).GetProgramEnded()
 	}
 	if svc.GetSpec().GetGlobal() == nil {

@@ -78,6 +78,8 @@ type ObjectCounts struct {
 	DownServices map[string]int
 	// LoopbackTasks has the number of tasks whose published port answers only on loopback, by the name of their service.
 	LoopbackTasks map[string]int
+	// WithdrawnTasks has the number of tasks that keep running although they fail their health check, by the name of their service.
+	WithdrawnTasks map[string]int
 	// FailingAddresses has a 1 for each floating address that lacks a holder, or whose holder refuses a host port of running tasks.
 	FailingAddresses map[string]int
 	// CanaryAges has the seconds since the start of each update that needs a promotion, by the name of its service.
@@ -114,7 +116,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 	lost := c.nodes(snap, now)
 	c.MissingTasks, c.DownServices = missingTasks(snap, lost)
 	c.UntrustedServices = untrustedServices(snap)
-	c.LoopbackTasks = loopbackTasks(snap)
+	c.LoopbackTasks, c.WithdrawnTasks = loopbackTasks(snap), withdrawnTasks(snap)
 	c.FailingAddresses = failingAddresses(snap)
 	c.ScheduledJobs = scheduledJobs(snap, now)
 	c.CanaryAges = canaryAges(snap, now)

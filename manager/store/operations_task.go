@@ -214,9 +214,9 @@ func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 	return nil
 }
 
-// serves reports whether t runs and is meant to.
+// serves reports whether t is available and meant to run now.
 func (t *Task) serves() bool {
-	return t.Observed == taskstate.Running && t.Desired == taskstate.Running
+	return t.Available() && t.Desired == taskstate.Running
 }
 
 // makeIncumbent makes t, which is not published yet, the incumbent of its slot. It returns a Conflict if t has ended since the
@@ -252,11 +252,13 @@ func (s *state) mergeReport(task, node id.ID, news *modelv1.TaskStatus) {
 		return
 	}
 	t, at := *old, s.now
-	if news.GetState() == old.Observed { // only the answer is new, so the task keeps its times
-		t.observe(withAnswer(old.Status(), news.GetProbeAnswer()))
+	readiness := s.mergeReadiness(old.Readiness(), news.GetReadiness())
+	if news.GetState() == old.Observed { // only the answer or the readiness is new, so the task keeps its times
+		t.observe(withReadiness(withAnswer(old.Status(), news.GetProbeAnswer()), readiness))
+		t.Interrupted = t.Interrupted && !t.serves()
 		at = old.ObservedAt
 	} else {
-		t.observe(withAnswer(news, old.ProbeAnswer()))
+		t.observe(withReadiness(withAnswer(news, old.ProbeAnswer()), readiness))
 		s.recordRun(&t)
 		s.markVolumesUsed(&t)
 	}
@@ -272,6 +274,29 @@ func withAnswer(st *modelv1.TaskStatus, answer modelv1.ProbeAnswer) *modelv1.Tas
 	}
 	st = proto.CloneOf(st)
 	st.ProbeAnswer = answer
+	return st
+}
+
+// mergeReadiness returns the newer readiness, with the time at which the task was last withdrawn or returned. An agent repeats the
+// readiness after each restart, which does not change that time. Either may be nil.
+func (s *state) mergeReadiness(old, news *modelv1.Readiness) *modelv1.Readiness {
+	if news.GetSequence() <= old.GetSequence() {
+		return old
+	}
+	news = proto.CloneOf(news)
+	if news.At = s.now; old != nil && old.GetWithdrawn() == news.GetWithdrawn() {
+		news.At = old.GetAt()
+	}
+	return news
+}
+
+// withReadiness returns a status with the given readiness. It does not change st.
+func withReadiness(st *modelv1.TaskStatus, r *modelv1.Readiness) *modelv1.TaskStatus {
+	if r == st.GetReadiness() {
+		return st
+	}
+	st = proto.CloneOf(st)
+	st.Readiness = r
 	return st
 }
 

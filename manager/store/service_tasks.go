@@ -4,14 +4,13 @@ import (
 	"cmp"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // A ServiceCount is the number of tasks of a service. The store maintains it, so that
 // reading a service's status does not walk its tasks.
 type ServiceCount struct {
 	// Wanted counts the tasks that are meant to run and have not ended, without held ones. Running counts
-	// those of them whose last reported state is Running, even if their node is lost.
+	// those of them that are available, even if their node is lost.
 	Wanted, Running int
 }
 
@@ -21,7 +20,7 @@ func (c ServiceCount) plus(t *Task, by int) ServiceCount {
 		return c
 	}
 	c.Wanted += by
-	if t.Observed == taskstate.Running {
+	if t.Available() {
 		c.Running += by
 	}
 	return c

@@ -51,7 +51,7 @@ type Task struct {
 	// ClusterVolumes has the ids of the cluster volumes of the task. It is written with Node.
 	ClusterVolumes []id.ID
 	// Detail is the reported status if it has more than a state and its times: message,
-	// error, exit code or the answer to a probe. Else nil.
+	// error, exit code, the answer to a probe or a readiness. Else nil.
 	Detail *modelv1.TaskStatus
 }
 
@@ -74,6 +74,19 @@ func (t *Task) ErrorText() string {
 // ProbeAnswer returns where the container of t has answered its probe. It stays known after the end of t.
 func (t *Task) ProbeAnswer() modelv1.ProbeAnswer { return t.Detail.GetProbeAnswer() }
 
+// Readiness returns the last readiness that t has reported, or nil. It stays known after the end of t.
+func (t *Task) Readiness() *modelv1.Readiness { return t.Detail.GetReadiness() }
+
+// Available reports whether t is meant to run and gets connections, according to the last report of its node. It is false for nil.
+func (t *Task) Available() bool {
+	return t.HoldsReplica() && taskstate.Available(t.Observed, t.Readiness())
+}
+
+// Withdrawn reports whether t is meant to run, and keeps running although it fails its health check. It is false for nil.
+func (t *Task) Withdrawn() bool {
+	return t.HoldsReplica() && taskstate.Withdrawn(t.Observed, t.Readiness())
+}
+
 // Terminal reports whether t has ended.
 func (t *Task) Terminal() bool { return taskstate.Terminal(t.Observed) }
 
@@ -92,6 +105,7 @@ func (t *Task) InSlot() slot.Task {
 		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
 		HostLost: t.HostLost, Interrupted: t.Interrupted, Reason: t.Reason, RegistryUnreachable: t.Detail.GetRegistryUnreachable(),
+		Readiness: t.Readiness(),
 	}
 }
 
@@ -158,7 +172,8 @@ func (t *Task) LostToReboot(rebootedAt int64) bool {
 func (t *Task) observe(st *modelv1.TaskStatus) {
 	t.Observed, t.ObservedAt, t.AgentAt = st.GetState(), st.GetAt(), st.GetAgentAt()
 	t.Detail = nil
-	if st.GetError() != "" || st.GetProbeAnswer() != 0 || (st != nil && st.ExitCode != nil) {
+	hasHealth := st.GetProbeAnswer() != 0 || st.GetReadiness() != nil
+	if st.GetError() != "" || hasHealth || (st != nil && st.ExitCode != nil) {
 		t.Detail = st
 	}
 }

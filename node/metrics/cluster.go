@@ -31,6 +31,8 @@ var clusterMetrics = []metric{
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.DownServices })),
 	values(prometheus.GaugeValue, "cluster_loopback_tasks", "Running tasks whose published port answers only on loopback; absent for other services.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.LoopbackTasks })),
+	values(prometheus.GaugeValue, "cluster_withdrawn_tasks", "Tasks that fail their health check and keep running without connections; absent for other services.", []string{"service"},
+		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.WithdrawnTasks })),
 	values(prometheus.GaugeValue, "cluster_floating_address_failing", "1 for a floating address without a ready holder, or whose holder refuses a host port of running tasks; absent for other addresses.", []string{"address"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.FailingAddresses })),
 	values(prometheus.GaugeValue, "cluster_canary_age_seconds", "Time since the start of an update that needs a promotion; absent for other services.", []string{"service"},

@@ -35,6 +35,7 @@ func fullSample() Sample {
 	m := &manager.Stats{Counters: counts.Read(), Objects: stats.CountObjects(store.New().Snapshot(), time.Now())}
 	m.Raft.Free, m.Raft.Status.Leading, m.Raft.Fsync = 1<<30, true, d.Read()
 	m.Objects.NextExpiry, m.Objects.MissingTasks = time.Unix(2e9, 0), map[string]int{"web": 1}
+	m.Objects.WithdrawnTasks = map[string]int{"web": 1}
 	m.Objects.DownServices, m.Objects.LoopbackTasks = map[string]int{"web": 1}, map[string]int{"web": 1}
 	m.Objects.CanaryAges = map[string]int{"web": 60}
 	m.Objects.FailingAddresses = map[string]int{"192.0.2.10": 1}

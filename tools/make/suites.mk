@@ -109,7 +109,7 @@ fuzz-short: ## run every fuzz target FUZZES times
 # Random tests are left out, because they need a condition only in some runs.
 conditions: ## each condition in the planner of services has a test
 	$(call phase,conditions of the planner,$(PRODUCT) $(GO) run ./integration/cmd/conditions \
-		-skip 'Invariants|TestARevisionThatCannotBePrepared|TestMovesEnd' \
+		-skip 'Invariants|TestARevisionThatCannotBePrepared|NeverPassTheirCheck|TestMovesEnd' \
 		$(filter-out %_test.go %/failures.go manager/orchestrate/job%,$(wildcard manager/orchestrate/*.go)))
 
 sim: $(GOTESTSUM) ## the seeded simulator

@@ -16,7 +16,7 @@ var actions = []string{
 	"ready", "unknown", "down", "clone", "clock", "promote", "demote", Leader, Reachable, Unreachable, // nodes
 	"canary-passed", "update-paused", "update-completed", "rollback-started", "rollback-paused", "rollback-completed", // services
 	"run-started", "run-completed", "run-failed", "run-stopped", "run-timed-out", "run-skipped", // jobs
-	dataLeft,                                        // tasks
+	dataLeft, withdrawn, returned, // tasks
 	"attach", "detach", "host-off", "driver-failed", // cluster volumes
 	"address-taken", "address-released",
 	"token-rotated", "backup-saved", "backup-failed", "new-history", LossesDeferred, "root-rotation-start", "root-rotation-phase", "root-rotation-end",

@@ -62,13 +62,15 @@ func (e *taskEvent) reason() string {
 		return ""
 	case pending:
 		return e.task.Reason
+	case withdrawn:
+		return e.task.Readiness().GetReason()
 	}
 	return e.task.ErrorText()
 }
 
 // size returns the approximate memory use in bytes, including the task record.
 func (e *taskEvent) size() int {
-	return 250 + len(e.task.Reason) + len(e.task.Detail.GetError())
+	return 250 + len(e.task.Reason) + len(e.task.Detail.GetError()) + len(e.task.Readiness().GetReason())
 }
 
 // These actions of tasks are not task states. A pending event follows each change of the
@@ -78,6 +80,9 @@ const (
 	destroy  = "destroy"
 	pending  = "pending"
 	dataLeft = "data-left"
+	// A returned event follows a withdrawn one when the task passes its health check.
+	withdrawn = "withdrawn"
+	returned  = "returned"
 )
 
 // task adds the events of a changed task.
@@ -100,6 +105,12 @@ func (eb *eventBuilder) task(old, t *store.Task) {
 		}
 		if old.Observed != t.Observed {
 			eb.addTaskEvent(t, taskstate.Name(t.Observed))
+		}
+		if t.Withdrawn() && !old.Withdrawn() {
+			eb.addTaskEvent(t, withdrawn)
+		}
+		if t.Available() && old.Withdrawn() {
+			eb.addTaskEvent(t, returned)
 		}
 	}
 }

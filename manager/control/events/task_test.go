@@ -33,3 +33,20 @@ func TestTheFirstTaskAwayFromItsDataHasAnEvent(t *testing.T) {
 		t.Errorf("events %q, want %q", got, want)
 	}
 }
+
+func TestAWithdrawalAndAReturnHaveEvents(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.do(putCluster(func(*modelv1.Cluster) {}), putService(func(*modelv1.Service) {}), revision(1, "postgres"))
+	w.do(putNode(dev01, func(*modelv1.NodeSpec) {}), seen(dev01, "dev01", ready, ""), task(dev01, ""))
+	w.next()
+	for i, reason := range []string{"", "lags", "lags", "", ""} {
+		op := report(taskstate.Running, "", 0)
+		op.GetReport().Status.Readiness = &modelv1.Readiness{Sequence: uint64(i + 1), Withdrawn: reason != "", Reason: reason}
+		w.do(op)
+	}
+	want := []string{"task running web.1 node=dev01 service=web", "task withdrawn web.1 node=dev01 service=web: lags", "task returned web.1 node=dev01 service=web"}
+	if got := w.next(); !slices.Equal(got, want) {
+		t.Errorf("events %q, want %q", got, want)
+	}
+}

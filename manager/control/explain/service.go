@@ -177,7 +177,7 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 // waitingCanaries adds that the update waits for a promotion, with the places of the canaries.
 func (e *explainer) waitingCanaries(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
-	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
+	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || !t.Available() })
 	evidence := append([]string{fmt.Sprintf("%d of %d tasks run the new revision", len(canaries), len(tasks))}, e.places(canaries)...)
 	e.add(rankWaiting, fmt.Sprintf("%s: its canaries have waited for a promotion for %s", name, e.duration(svc.GetUpdate().GetWaitsSince())), "ctl service promote "+name,
 		append(evidence, fmt.Sprintf("ctl service rollback %s returns to the previous revision", name))...)
@@ -188,7 +188,7 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if moves := len(svc.GetMoves()); moves > 0 {
 		lines = append(lines, fmt.Sprintf("it moves %d of %d tasks", moves, len(tasks)))
 	} else {
-		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
+		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || !t.Available() })
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
 	if n := rollout.Of(svc).Canaries; n > 0 {
@@ -216,7 +216,7 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 	}
 	command := "ctl service ps --no-trunc " + name
 	failed := e.lastFailure(svc, func(t *store.Task) bool {
-		return t.Revision == svc.GetTarget() && t.ObservedAt >= svc.GetUpdate().GetStartedAt()
+		return t.Revision == svc.GetTarget() && (t.ObservedAt >= svc.GetUpdate().GetStartedAt() || t.Withdrawn())
 	})
 	if failed != nil {
 		evidence = append([]string{e.failureText(failed)}, evidence...)
@@ -229,10 +229,11 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
 }
 
-// lastFailure returns the newest task of a service that has failed or was rejected and for which ok holds, or nil.
+// lastFailure returns the newest task of a service that has failed, or was rejected or withdrawn, and for which ok holds, or nil.
 func (e *explainer) lastFailure(svc *modelv1.Service, ok func(*store.Task) bool) (failed *store.Task) {
 	for t := range e.snap.TasksByService(idOf(svc.GetId())) {
-		if (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) && ok(t) && (failed == nil || t.CreatedIndex > failed.CreatedIndex) {
+		hasFailed := t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected || t.Readiness().GetWithdrawn()
+		if hasFailed && ok(t) && (failed == nil || t.CreatedIndex > failed.CreatedIndex) {
 			failed = t
 		}
 	}

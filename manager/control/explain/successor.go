@@ -23,9 +23,9 @@ func (e *explainer) incumbent(t *store.Task) *store.Task {
 	return old
 }
 
-// serves reports whether t, which may be nil, should run and is known to.
+// serves reports whether t, which may be nil, is known to be available.
 func (e *explainer) serves(t *store.Task) bool {
-	if !t.HoldsReplica() || t.Observed != taskstate.Running {
+	if !t.Available() {
 		return false
 	}
 	n := e.snap.Node(t.Node)

@@ -126,6 +126,8 @@ func (e *explainer) reason(t *store.Task) reason {
 		return e.certificateFault(t)
 	case e.onlyLoopback(t).text != "":
 		return e.onlyLoopback(t)
+	case t.Withdrawn():
+		return e.withdrawn(t)
 	case t.Observed < taskstate.Running:
 		return e.starting(t)
 	case e.unreachable(t).text != "":
@@ -252,7 +254,7 @@ func noRestart(svc *modelv1.Service) string {
 
 // errorText returns why a task has failed, for example "task: non-zero exit (1)".
 func errorText(t *store.Task) string {
-	return cmp.Or(t.ErrorText(), "its state is "+taskstate.Name(t.Observed))
+	return cmp.Or(t.ErrorText(), t.Readiness().GetReason(), "its state is "+taskstate.Name(t.Observed))
 }
 
 // errorCommand returns the command for the error of a task. The agent reports errors as text.

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/rollout"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,12 +29,12 @@ func ServingTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 	}), nil
 }
 
-// servingRank orders tasks with a container: healthy ones, healthy canaries, starting ones, and those that are to stop.
+// servingRank orders tasks with a container: healthy ones, healthy canaries, starting and withdrawn ones, and those that are to stop.
 func servingRank(svc *modelv1.Service, t *store.Task) int {
 	switch {
 	case !isWanted(t):
 		return 3
-	case t.Observed != taskstate.Running:
+	case !t.Available():
 		return 2
 	case rollout.Of(svc).Canaries > 0 && t.Revision != svc.GetCurrent():
 		return 1

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
@@ -94,7 +93,7 @@ func connectedTask(snap *store.Snapshot, ref string) (best *store.Task) {
 	rank := func(t *store.Task) int {
 		service := snap.Service(t.Service).GetSpec().GetName()
 		named := ref == service || t.Slot != 0 && ref == service+"."+strconv.FormatUint(t.Slot, 10)
-		switch running := t.Observed == taskstate.Running && t.Desired == taskstate.Running; {
+		switch running := t.Available(); {
 		case t.Terminal() || t.Node.IsZero() || len(t.Attachments) == 0:
 			return 0
 		case named && running:

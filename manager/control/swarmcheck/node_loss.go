@@ -9,7 +9,6 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -126,7 +125,7 @@ func criticalVoters(snap *store.Snapshot) (up []*modelv1.Node) {
 }
 
 func isServing(t *store.Task) bool {
-	return t.Run == 0 && t.HoldsReplica() && t.Observed == taskstate.Running
+	return t.Run == 0 && t.Available()
 }
 
 // fullestNodes returns the ready nodes that run tasks, those with the most first, and the number of tasks that run or wait.

@@ -172,6 +172,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 // networkTask returns the message for a task, or nil if it has ended or is in no network. A node
 // without a number cannot exchange packets, so its tasks are in no network. While a host shuts down, its
 // tasks are ready and stopping: they get new connections only if their service has no other ready task.
+// A withdrawn task is neither ready nor stopping, like a starting one, so it keeps its host name.
 // A held task has only its addresses: the names and the host ports belong to its predecessor.
 func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	if t == nil || len(t.Attachments) == 0 || t.Terminal() {
@@ -184,7 +185,7 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	template := snap.Revision(t.Service, t.Revision).GetTemplate()
 	m := &dispatchv1.NetworkTask{
 		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Slot: t.Slot, Node: node.number, CreatedIndex: t.CreatedIndex,
-		Ready:       t.Desired == taskstate.Running && t.Observed == taskstate.Running,
+		Ready:       t.Desired == taskstate.Running && t.Available(),
 		Stopping:    t.Desired > taskstate.Running || node.stopping,
 		Nameservers: template.GetContainer().GetDns().GetNameservers(),
 		Hostname:    hostnameOf(snap, t, template, node),

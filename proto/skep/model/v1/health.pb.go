@@ -21,6 +21,54 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type HealthAction int32
+
+const (
+	// The task fails, and its restart policy applies.
+	HealthAction_HEALTH_ACTION_UNSPECIFIED HealthAction = 0
+	// The task keeps running, but gets no connections and does not count as available until its check passes.
+	HealthAction_HEALTH_ACTION_WITHDRAW HealthAction = 1
+)
+
+// Enum value maps for HealthAction.
+var (
+	HealthAction_name = map[int32]string{
+		0: "HEALTH_ACTION_UNSPECIFIED",
+		1: "HEALTH_ACTION_WITHDRAW",
+	}
+	HealthAction_value = map[string]int32{
+		"HEALTH_ACTION_UNSPECIFIED": 0,
+		"HEALTH_ACTION_WITHDRAW":    1,
+	}
+)
+
+func (x HealthAction) Enum() *HealthAction {
+	p := new(HealthAction)
+	*p = x
+	return p
+}
+
+func (x HealthAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HealthAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_health_proto_enumTypes[0].Descriptor()
+}
+
+func (HealthAction) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_health_proto_enumTypes[0]
+}
+
+func (x HealthAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HealthAction.Descriptor instead.
+func (HealthAction) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{0}
+}
+
 // ProbeAnswer states where a container has answered its HealthProbe. The value of a task never decreases.
 type ProbeAnswer int32
 
@@ -58,11 +106,11 @@ func (x ProbeAnswer) String() string {
 }
 
 func (ProbeAnswer) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_health_proto_enumTypes[0].Descriptor()
+	return file_skep_model_v1_health_proto_enumTypes[1].Descriptor()
 }
 
 func (ProbeAnswer) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_health_proto_enumTypes[0]
+	return &file_skep_model_v1_health_proto_enumTypes[1]
 }
 
 func (x ProbeAnswer) Number() protoreflect.EnumNumber {
@@ -71,7 +119,7 @@ func (x ProbeAnswer) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ProbeAnswer.Descriptor instead.
 func (ProbeAnswer) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{0}
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{1}
 }
 
 // HealthCheck describes how the agent checks whether a container is healthy. Times are in
@@ -92,7 +140,9 @@ type HealthCheck struct {
 	// Time between two checks until the container is healthy for the first time. Default: 5 s.
 	StartInterval int64 `protobuf:"varint,6,opt,name=start_interval,json=startInterval,proto3" json:"start_interval,omitempty"`
 	// Replaces the command, also that of the image. With it, test is empty.
-	Probe         *HealthProbe `protobuf:"bytes,7,opt,name=probe,proto3" json:"probe,omitempty"`
+	Probe *HealthProbe `protobuf:"bytes,7,opt,name=probe,proto3" json:"probe,omitempty"`
+	// What happens to a task whose container is unhealthy.
+	Action        HealthAction `protobuf:"varint,8,opt,name=action,proto3,enum=skep.model.v1.HealthAction" json:"action,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,6 +226,86 @@ func (x *HealthCheck) GetProbe() *HealthProbe {
 	return nil
 }
 
+func (x *HealthCheck) GetAction() HealthAction {
+	if x != nil {
+		return x.Action
+	}
+	return HealthAction_HEALTH_ACTION_UNSPECIFIED
+}
+
+// Readiness tells whether a running task with HEALTH_ACTION_WITHDRAW passes its check.
+type Readiness struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The agent raises it with each change. The higher one wins, so reports can arrive twice or in any order.
+	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// The check fails.
+	Withdrawn bool `protobuf:"varint,2,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
+	// The failure of the check, as text. Only set together with withdrawn.
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Log time at which the change was committed. Apply sets it.
+	At            int64 `protobuf:"varint,4,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Readiness) Reset() {
+	*x = Readiness{}
+	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Readiness) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Readiness) ProtoMessage() {}
+
+func (x *Readiness) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Readiness.ProtoReflect.Descriptor instead.
+func (*Readiness) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Readiness) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Readiness) GetWithdrawn() bool {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return false
+}
+
+func (x *Readiness) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Readiness) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
 // HealthProbe is a check that needs no program: the agent connects to the loopback address of the container, or to
 // the container's own address if loopback refuses the connection.
 type HealthProbe struct {
@@ -192,7 +322,7 @@ type HealthProbe struct {
 
 func (x *HealthProbe) Reset() {
 	*x = HealthProbe{}
-	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	mi := &file_skep_model_v1_health_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +334,7 @@ func (x *HealthProbe) String() string {
 func (*HealthProbe) ProtoMessage() {}
 
 func (x *HealthProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_health_proto_msgTypes[1]
+	mi := &file_skep_model_v1_health_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +347,7 @@ func (x *HealthProbe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProbe.ProtoReflect.Descriptor instead.
 func (*HealthProbe) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{1}
+	return file_skep_model_v1_health_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *HealthProbe) GetPort() uint32 {
@@ -245,7 +375,7 @@ var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x90\x02\n" +
+	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xdc\x02\n" +
 	"\vHealthCheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x18\n" +
@@ -253,11 +383,20 @@ const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\aretries\x18\x04 \x01(\rR\aretries\x12!\n" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
 	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x12S\n" +
-	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\"\x84\x01\n" +
+	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\x12J\n" +
+	"\x06action\x18\b \x01(\x0e2\x1b.skep.model.v1.HealthActionB\x15\xa8\xbb\x18\x06\xba\xbb\x18\rhealth-actionR\x06action\"m\n" +
+	"\tReadiness\x12\x1a\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1c\n" +
+	"\twithdrawn\x18\x02 \x01(\bR\twithdrawn\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x0e\n" +
+	"\x02at\x18\x04 \x01(\x03R\x02at\"\x84\x01\n" +
 	"\vHealthProbe\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1b\n" +
 	"\thttp_path\x18\x02 \x01(\tR\bhttpPath\x12D\n" +
-	"\x0eallow_loopback\x18\x03 \x01(\bB\x1d\xa8\xbb\x18\x06\xba\xbb\x18\x15health-allow-loopbackR\rallowLoopback*`\n" +
+	"\x0eallow_loopback\x18\x03 \x01(\bB\x1d\xa8\xbb\x18\x06\xba\xbb\x18\x15health-allow-loopbackR\rallowLoopback*I\n" +
+	"\fHealthAction\x12\x1d\n" +
+	"\x19HEALTH_ACTION_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16HEALTH_ACTION_WITHDRAW\x10\x01*`\n" +
 	"\vProbeAnswer\x12\x1c\n" +
 	"\x18PROBE_ANSWER_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15PROBE_ANSWER_LOOPBACK\x10\x01\x12\x18\n" +
@@ -275,20 +414,23 @@ func file_skep_model_v1_health_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_health_proto_rawDescData
 }
 
-var file_skep_model_v1_health_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_model_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_skep_model_v1_health_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_skep_model_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_skep_model_v1_health_proto_goTypes = []any{
-	(ProbeAnswer)(0),    // 0: skep.model.v1.ProbeAnswer
-	(*HealthCheck)(nil), // 1: skep.model.v1.HealthCheck
-	(*HealthProbe)(nil), // 2: skep.model.v1.HealthProbe
+	(HealthAction)(0),   // 0: skep.model.v1.HealthAction
+	(ProbeAnswer)(0),    // 1: skep.model.v1.ProbeAnswer
+	(*HealthCheck)(nil), // 2: skep.model.v1.HealthCheck
+	(*Readiness)(nil),   // 3: skep.model.v1.Readiness
+	(*HealthProbe)(nil), // 4: skep.model.v1.HealthProbe
 }
 var file_skep_model_v1_health_proto_depIdxs = []int32{
-	2, // 0: skep.model.v1.HealthCheck.probe:type_name -> skep.model.v1.HealthProbe
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	4, // 0: skep.model.v1.HealthCheck.probe:type_name -> skep.model.v1.HealthProbe
+	0, // 1: skep.model.v1.HealthCheck.action:type_name -> skep.model.v1.HealthAction
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_health_proto_init() }
@@ -302,8 +444,8 @@ func file_skep_model_v1_health_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_health_proto_rawDesc), len(file_skep_model_v1_health_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   2,
+			NumEnums:      2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

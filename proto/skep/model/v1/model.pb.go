@@ -8561,7 +8561,9 @@ type TaskStatus struct {
 	RegistryUnreachable bool `protobuf:"varint,8,opt,name=registry_unreachable,json=registryUnreachable,proto3" json:"registry_unreachable,omitempty"`
 	// Where the container has answered its HTTP or TCP check. It can increase while the state stays RUNNING, and the managers
 	// keep it after the task has ended. From feature level 6.
-	ProbeAnswer   ProbeAnswer `protobuf:"varint,9,opt,name=probe_answer,json=probeAnswer,proto3,enum=skep.model.v1.ProbeAnswer" json:"probe_answer,omitempty"`
+	ProbeAnswer ProbeAnswer `protobuf:"varint,9,opt,name=probe_answer,json=probeAnswer,proto3,enum=skep.model.v1.ProbeAnswer" json:"probe_answer,omitempty"`
+	// It can change while the state stays RUNNING. Absent: the task was never withdrawn. From feature level 6.
+	Readiness     *Readiness `protobuf:"bytes,10,opt,name=readiness,proto3" json:"readiness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8643,6 +8645,13 @@ func (x *TaskStatus) GetProbeAnswer() ProbeAnswer {
 		return x.ProbeAnswer
 	}
 	return ProbeAnswer_PROBE_ANSWER_UNSPECIFIED
+}
+
+func (x *TaskStatus) GetReadiness() *Readiness {
+	if x != nil {
+		return x.Readiness
+	}
+	return nil
 }
 
 // User is a person or program that calls managers with its own certificate. Managers read
@@ -10001,7 +10010,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
 	"\thost_lost\x18\" \x01(\bR\bhostLost\x12 \n" +
 	"\vinterrupted\x18# \x01(\bR\vinterrupted\x12'\n" +
-	"\x0fcluster_volumes\x18$ \x03(\fR\x0eclusterVolumesJ\x04\b\x0f\x10\x1e\"\xab\x02\n" +
+	"\x0fcluster_volumes\x18$ \x03(\fR\x0eclusterVolumesJ\x04\b\x0f\x10\x1e\"\xe3\x02\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
@@ -10010,7 +10019,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
 	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01\x121\n" +
 	"\x14registry_unreachable\x18\b \x01(\bR\x13registryUnreachable\x12=\n" +
-	"\fprobe_answer\x18\t \x01(\x0e2\x1a.skep.model.v1.ProbeAnswerR\vprobeAnswerB\f\n" +
+	"\fprobe_answer\x18\t \x01(\x0e2\x1a.skep.model.v1.ProbeAnswerR\vprobeAnswer\x126\n" +
+	"\treadiness\x18\n" +
+	" \x01(\v2\x18.skep.model.v1.ReadinessR\treadinessB\f\n" +
 	"\n" +
 	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\x99\x03\n" +
 	"\x04User\x12'\n" +
@@ -10386,6 +10397,7 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(TaskRole)(0),                // 138: skep.model.v1.TaskRole
 	(*SlotMemory)(nil),           // 139: skep.model.v1.SlotMemory
 	(ProbeAnswer)(0),             // 140: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 141: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10532,25 +10544,26 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	139, // 141: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
 	24,  // 142: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
 	140, // 143: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	32,  // 144: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 145: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	63,  // 146: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	63,  // 147: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	96,  // 148: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	95,  // 149: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	114, // 150: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 151: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 152: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 153: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	115, // 154: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	98,  // 155: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 156: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 157: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	158, // [158:158] is the sub-list for method output_type
-	158, // [158:158] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	141, // 144: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 145: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 146: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	63,  // 147: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	63,  // 148: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	96,  // 149: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	95,  // 150: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	114, // 151: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 152: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 153: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 154: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	115, // 155: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	98,  // 156: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 157: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 158: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	159, // [159:159] is the sub-list for method output_type
+	159, // [159:159] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
