@@ -85,6 +85,9 @@ type Config struct {
 	// OnNetworksCopy receives the journal's copy of the network state when Run starts, if there
 	// is one. The copy may lack the newest tasks. Otherwise it is like OnNetworks.
 	OnNetworksCopy func(state *dispatchv1.NetworkState, index uint64)
+	// OnAvailable receives whether a task is available, if its health check can withdraw it: when Run starts, and after each change.
+	// It must not block. May be nil.
+	OnAvailable func(task id.ID, available bool)
 	// PinnedVolumes returns the pinned volumes on the disk of this node: ids by name. May be nil.
 	PinnedVolumes func() (map[string]id.ID, error)
 	// VolumesChanged receives a value when they have changed.
@@ -255,7 +258,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 		Runtime: a.cfg.Runtime, EndGuard: endGuard, ClusterVolumes: volumes, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
 		Report:    func(task id.ID, status *modelv1.TaskStatus) { c.Report(task, status) },
 		OnJournal: a.onJournal, OnUnresponsive: a.onUnresponsive,
-		OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnHistory: func() { wait.Notify(a.changed) },
+		OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnAvailable: a.cfg.OnAvailable, OnHistory: func() { wait.Notify(a.changed) },
 	})
 	if err != nil {
 		return nil, nil, err

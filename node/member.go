@@ -133,7 +133,8 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
 		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(), BeforeJournalWrite: n.cfg.Environment.beforeJournalWrite(),
 		MayBeClone: mem.suspicion.exists(), OnClone: mem.onRefusedAsClone,
-		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.restoreNetwork, OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
+		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.restoreNetwork, OnAvailable: mem.network.SetAvailable,
+		OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
 	})
 	if err != nil {
 		return nil, errors.Join(err, mem.runtime.Close())

@@ -139,7 +139,7 @@ func (c *controller) SaveHealth(ctx context.Context, s exec.HealthState) error {
 func healthLabels(s exec.HealthState) map[string]string {
 	return map[string]string{
 		labelHealthy: strconv.FormatBool(s.Healthy), labelHealthFailures: strconv.Itoa(s.Failures), labelUnhealthy: s.Unhealthy,
-		labelProbeAnswer: s.Answer.String(),
+		labelWithdrawn: s.Withdrawn, labelProbeAnswer: s.Answer.String(),
 	}
 }
 
@@ -148,6 +148,6 @@ func healthOf(labels map[string]string) exec.HealthState {
 	failures, _ := strconv.Atoi(labels[labelHealthFailures]) // 0 without a label
 	return exec.HealthState{
 		Healthy: labels[labelHealthy] == "true", Failures: max(0, failures), Unhealthy: labels[labelUnhealthy],
-		Answer: modelv1.ProbeAnswer(modelv1.ProbeAnswer_value[labels[labelProbeAnswer]]),
+		Withdrawn: labels[labelWithdrawn], Answer: modelv1.ProbeAnswer(modelv1.ProbeAnswer_value[labels[labelProbeAnswer]]),
 	}
 }

@@ -18,11 +18,12 @@ const (
 	labelAt       = "skep.exit-at"
 	labelOOM      = "skep.exit-oom"
 	labelOOMKills = "skep.exit-oom-kills"
-	// labelHealthy, labelHealthFailures, labelUnhealthy and labelProbeAnswer hold the state of the health check (see
-	// exec.HealthState).
+	// labelHealthy, labelHealthFailures, labelUnhealthy, labelWithdrawn and labelProbeAnswer hold the state of the health check
+	// (see exec.HealthState).
 	labelHealthy        = "skep.healthy"
 	labelHealthFailures = "skep.health-failures"
 	labelUnhealthy      = "skep.unhealthy"
+	labelWithdrawn      = "skep.withdrawn"
 	labelProbeAnswer    = "skep.probe-answer"
 	// labelSignal is the number of the stop signal; labelGrace is the stop grace period.
 	// Shutdown uses them when the template is unknown.

@@ -36,6 +36,8 @@ type HealthState struct {
 	Failures int
 	// Unhealthy is the reason why the container is unhealthy. It stays so, and must be stopped.
 	Unhealthy string
+	// Withdrawn takes the place of Unhealthy if the action of the check is to withdraw. It is empty again after a success.
+	Withdrawn string
 	// Answer is the best answer that the container has given to its probe. It never decreases.
 	Answer modelv1.ProbeAnswer
 }
@@ -65,6 +67,7 @@ func CompleteHealthCheck(service, image *modelv1.HealthCheck, shell []string) *m
 	return &modelv1.HealthCheck{
 		Test:          append(command, test[1:]...),
 		Probe:         service.GetProbe(),
+		Action:        service.GetAction(),
 		Interval:      cmp.Or(service.GetInterval(), image.GetInterval(), int64(30*time.Second)),
 		Timeout:       cmp.Or(service.GetTimeout(), image.GetTimeout(), int64(30*time.Second)),
 		Retries:       cmp.Or(service.GetRetries(), image.GetRetries(), 3),

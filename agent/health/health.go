@@ -8,6 +8,9 @@
 // its start period at the start interval until it is healthy. These additional checks can only
 // succeed: their failures do not count.
 //
+// If the action of the check is to withdraw, a container never becomes unhealthy. It is withdrawn instead, and is checked at the start
+// interval until it returns.
+//
 // A probe asks loopback, or the container's address if loopback refuses. The state records whether the port is open at the address.
 //
 // Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
@@ -21,6 +24,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -41,6 +45,9 @@ type Config struct {
 	// OnAnswer receives the best answer that the container has given to its probe: the stored one at first, and then
 	// the one after each check. It may be nil.
 	OnAnswer func(modelv1.ProbeAnswer)
+	// OnReadiness receives the reason why the container is withdrawn, or "": the stored one at first, and then the one after each
+	// check. It is called only if the action of the check is to withdraw. It may be nil.
+	OnReadiness func(withdrawn string)
 	// Log is required.
 	Log *slog.Logger
 }
@@ -70,6 +77,9 @@ func run(ctx context.Context, c exec.Controller, cfg Config, done func(exec.Heal
 	for pause := m.firstPause(); m.state.Unhealthy == ""; pause = m.pause() {
 		if cfg.OnAnswer != nil {
 			cfg.OnAnswer(m.state.Answer)
+		}
+		if cfg.OnReadiness != nil && containerspec.Withdraws(m.check) {
+			cfg.OnReadiness(m.state.Withdrawn)
 		}
 		if done(m.state) {
 			return nil
@@ -112,6 +122,7 @@ type monitor struct {
 	state      exec.HealthState
 	// paused is the time by which pauses have postponed countsFrom.
 	paused time.Duration
+	damper damper
 }
 
 func newMonitor(h exec.Health) *monitor {
@@ -130,7 +141,7 @@ func newMonitor(h exec.Health) *monitor {
 
 // pause returns the time until the next check.
 func (m *monitor) pause() time.Duration {
-	if m.state.Healthy {
+	if m.state.Healthy && m.state.Withdrawn == "" {
 		return m.interval
 	}
 	return min(m.interval, m.startInterval)
@@ -139,7 +150,7 @@ func (m *monitor) pause() time.Duration {
 // firstPause returns the time until the first check. It is random for a healthy container, so that
 // an agent does not check all containers of a host at the same time after a restart.
 func (m *monitor) firstPause() time.Duration {
-	if m.state.Healthy {
+	if m.state.Healthy && m.state.Withdrawn == "" {
 		return m.interval/2 + rand.N(m.interval/2+1)
 	}
 	return m.pause()
@@ -183,6 +194,9 @@ func ignoreGone(err error) error {
 // record changes the state to that after a check that began at the given time.
 func (m *monitor) record(r result, began time.Time) {
 	m.state.Answer = max(m.state.Answer, r.answer)
+	if m.state.Withdrawn != "" && (!r.success || !m.damper.tryReturn(began)) {
+		return // the first reason stays, so that further failures cause no writes
+	}
 	if r.success {
 		m.state = exec.HealthState{Healthy: true, Answer: m.state.Answer}
 		return
@@ -193,7 +207,12 @@ func (m *monitor) record(r result, began time.Time) {
 		}
 		m.countsFrom = began.Add(m.interval)
 	}
-	if m.state.Failures++; m.state.Failures >= m.retries {
+	switch m.state.Failures++; {
+	case m.state.Failures < m.retries:
+	case containerspec.Withdraws(m.check):
+		m.state.Withdrawn = r.reason
+		m.damper.withdraw(began)
+	default:
 		m.state.Unhealthy = r.reason
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -97,7 +98,9 @@ func (inv Inventory) task(c worker.Container) *controlv1.TaskView {
 		Task: &modelv1.Task{
 			Id: spec.Task.Bytes(), Service: spec.Service.Bytes(), Node: spec.Node.Bytes(), Revision: spec.Revision, Slot: spec.Slot,
 			CreatedIndex: spec.CreatedIndex, CreatedAt: c.CreatedAt.UnixNano(), Attachments: attachmentsOf(c),
-			Status: &modelv1.TaskStatus{State: c.Status.GetState(), At: c.Status.GetAgentAt(), ExitCode: c.Status.ExitCode},
+			Status: &modelv1.TaskStatus{
+				State: c.Status.GetState(), At: c.Status.GetAgentAt(), ExitCode: c.Status.ExitCode, Readiness: taskstate.ReadinessWithoutReason(c.Status),
+			},
 		},
 		ServiceName: spec.ServiceName, NodeName: spec.NodeHostname, Image: spec.Template.GetContainer().GetImage(),
 		Template: clusterspec.DiscoveredTemplate(spec.Template),

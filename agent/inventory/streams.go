@@ -55,10 +55,11 @@ func (inv Inventory) WatchUsage(ctx context.Context, task []byte, send func(*con
 }
 
 // actions are the actions of the events of tasks that managers have for the same steps.
-var actions = map[worker.Action]string{worker.Started: "running", worker.Removed: "destroy"}
+var actions = map[worker.Action]string{worker.Started: "running", worker.Withdrawn: "withdrawn", worker.Returned: "returned", worker.Removed: "destroy"}
 
 // WatchEvents calls began when the watch has begun. Then it sends each event between the times of req: its time in Unix
-// nanoseconds, its action and the task. The actions are "running", the state with which a container has exited, and "destroy".
+// nanoseconds, its action and the task. The actions are "running", "withdrawn", "returned", the state with which a container has
+// exited, and "destroy".
 func (inv Inventory) WatchEvents(ctx context.Context, req *controlv1.WatchEventsRequest, began func() error, send func(at int64, action string, task *controlv1.TaskView) error) error {
 	if err := rpc.CheckSocketRole(inv.Role, controlv1.Control_WatchEvents_FullMethodName); err != nil {
 		return err

@@ -3,6 +3,7 @@ package task
 import (
 	"context"
 	"errors"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -27,6 +28,7 @@ func (r *Runner) await(ctx context.Context, check func(context.Context, exec.Con
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	cfg.OnAnswer = func(a modelv1.ProbeAnswer) { r.recordAnswer(ctx, a) }
+	cfg.OnReadiness = func(withdrawn string) { r.recordReadiness(ctx, withdrawn) }
 	var result error
 	var panicked any
 	checked := make(chan struct{})
@@ -67,6 +69,30 @@ func (r *Runner) recordAnswer(ctx context.Context, a modelv1.ProbeAnswer) {
 	if report {
 		r.status = proto.CloneOf(r.status)
 		r.status.ProbeAnswer = a
+	}
+	status := r.status
+	r.mu.Unlock()
+	if report {
+		r.report(ctx, status)
+	}
+}
+
+// recordReadiness records why the container is withdrawn, or that it is not, and reports a change. A task that starts and is not
+// withdrawn reports that with its next state.
+//
+// The first result of each runner counts as a change, and the clock sets the least sequence number. So the managers learn the
+// truth also if the journal has missed the last change or was lost.
+func (r *Runner) recordReadiness(ctx context.Context, withdrawn string) {
+	r.mu.Lock()
+	if r.readiness != nil && r.readiness.GetReason() == withdrawn {
+		r.mu.Unlock()
+		return
+	}
+	last := max(r.readiness.GetSequence(), r.status.GetReadiness().GetSequence())
+	r.readiness = &modelv1.Readiness{Sequence: max(last+1, uint64(max(0, time.Now().UnixMilli()))), Withdrawn: withdrawn != "", Reason: withdrawn}
+	report := withdrawn != "" || r.status.GetState() == taskstate.Running
+	if report {
+		r.status = taskstate.WithReadiness(r.status, r.readiness)
 	}
 	status := r.status
 	r.mu.Unlock()

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ type Config struct {
 	// MustBeReachable is described at [health.Config].
 	MustBeReachable bool
 	// Report receives each new state, in order, before the next action. It receives a state again if the answer to
-	// the probe has improved. It may block to make the state durable. Required.
+	// the probe has improved or the readiness has changed. It may block to make the state durable. Required.
 	Report func(ctx context.Context, status *modelv1.TaskStatus)
 	// Log receives the runner's log records. Required.
 	Log *slog.Logger
@@ -63,9 +64,11 @@ type Runner struct {
 	started bool // Start has succeeded
 	status  *modelv1.TaskStatus
 	answer  modelv1.ProbeAnswer // can be newer than that in status
-	action  Action              // the current action
-	retry   string              // see Retry
-	cancel  context.CancelFunc  // ends the current action; nil between actions
+	// readiness is the last result that this runner has seen, or nil. It can be newer than that in status.
+	readiness *modelv1.Readiness
+	action    Action             // the current action
+	retry     string             // see Retry
+	cancel    context.CancelFunc // ends the current action; nil between actions
 }
 
 // NewRunner returns the runner of one task; Run runs it.
@@ -394,7 +397,7 @@ func (r *Runner) state() State {
 func (r *Runner) transition(ctx context.Context, tr Transition) {
 	next := statusOf(tr, time.Now())
 	r.mu.Lock()
-	next.ProbeAnswer = r.answer
+	next.ProbeAnswer, next.Readiness = r.answer, cmp.Or(r.readiness, r.status.GetReadiness())
 	r.status = advance(r.status, next)
 	r.mu.Unlock()
 	r.report(ctx, next)

@@ -18,6 +18,8 @@ type Action uint8
 const (
 	noAction Action = iota
 	Started
+	Withdrawn
+	Returned
 	Exited
 	Removed
 )
@@ -54,6 +56,17 @@ func actionOf(status *modelv1.TaskStatus) Action {
 		return Started
 	case status != nil && status.ExitCode != nil:
 		return Exited
+	}
+	return noAction
+}
+
+// readinessAction returns the action for a change of the readiness.
+func readinessAction(was, now *modelv1.TaskStatus) Action {
+	switch {
+	case taskstate.IsWithdrawn(now) && !taskstate.IsWithdrawn(was):
+		return Withdrawn
+	case taskstate.IsAvailable(now) && taskstate.IsWithdrawn(was):
+		return Returned
 	}
 	return noAction
 }

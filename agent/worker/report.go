@@ -23,7 +23,15 @@ func (w *Worker) report(ctx context.Context, t id.ID, status *modelv1.TaskStatus
 		}
 	}
 	if status, ok := w.recordState(ctx, t, status); ok {
+		w.announceAvailability(t, status)
 		w.cfg.Report(t, status)
+	}
+}
+
+// announceAvailability lets the network of this node follow the readiness of a task, also while no manager answers.
+func (w *Worker) announceAvailability(t id.ID, status *modelv1.TaskStatus) {
+	if status.GetReadiness() != nil && w.cfg.OnAvailable != nil {
+		w.cfg.OnAvailable(t, taskstate.IsAvailable(status))
 	}
 }
 
@@ -43,6 +51,7 @@ func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskS
 	if status.GetState() != was.GetState() {
 		w.addEvent(t, a, actionOf(status))
 	}
+	w.addEvent(t, a, readinessAction(was, status))
 	b := w.queueState(ctx, t, a)
 	w.mu.Unlock()
 	if taskstate.Terminal(status.GetState()) {

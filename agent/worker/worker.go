@@ -66,6 +66,9 @@ type Config struct {
 	// OnNetworksCopy receives the journal's copy of the network state from New, if there is
 	// one. The copy may lack the newest tasks. Otherwise it is like OnNetworks.
 	OnNetworksCopy func(state *dispatchv1.NetworkState, index uint64)
+	// OnAvailable receives whether a task is available, if its health check can withdraw it: from New, and after each report of the task.
+	// It must not block. May be nil.
+	OnAvailable func(task id.ID, available bool)
 	// OnHistory is called after the first assignments of another history have been applied. It must not
 	// block. May be nil.
 	OnHistory func()
@@ -183,6 +186,9 @@ func New(cfg Config) (*Worker, error) {
 		return nil, err
 	}
 	w.cfg.ClusterVolumes.SetTasks(w.csiTasks())
+	for t, a := range w.tasks { // before the copy, which can be older
+		w.announceAvailability(t, a.status)
+	}
 	if w.cfg.OnNetworksCopy != nil && w.networks.state != nil {
 		w.cfg.OnNetworksCopy(w.networks.state, w.networks.index)
 	}

@@ -25,7 +25,7 @@ func keepsHealth(t *testing.T, r *conformanceRun) {
 	if c, _ := r.listed(t, s.Task); !c.AwaitsHealth {
 		t.Errorf("a container without a successful check is listed as %+v, want that it waits for one", c)
 	}
-	want := exec.HealthState{Healthy: true, Failures: 2, Unhealthy: "unhealthy: no answer", Answer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}
+	want := exec.HealthState{Healthy: true, Failures: 2, Unhealthy: "unhealthy: no answer", Withdrawn: "unhealthy: lags", Answer: modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK}
 	must(t, "store the health", c.SaveHealth(r.ctx, want))
 	if h, err = r.runtime().Task(s).Health(r.ctx); err != nil || h.State != want {
 		t.Errorf("health is %+v, %v; want state %+v", h, err, want)

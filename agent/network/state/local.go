@@ -25,6 +25,9 @@ type LocalTasks struct {
 	// stopping contains the tasks that this node stops. The managers may not know it yet, for
 	// example if the host shuts down.
 	stopping map[id.ID]bool
+	// available contains the tasks that a health check can withdraw, with its last result. The managers learn it later, or not
+	// at all while they are away.
+	available map[id.ID]bool
 }
 
 // An endedTask has another id in the state. Its container may still exist, and must not be connected.
@@ -41,6 +44,9 @@ func (l *LocalTasks) Update(last, next *State, first bool, now time.Time, newID 
 		l.served, l.ended, l.stopping = map[id.ID]Task{}, map[id.ID]endedTask{}, map[id.ID]bool{}
 	}
 	maps.DeleteFunc(l.stopping, func(x id.ID, _ bool) bool { return !next.Tasks.Has(x) })
+	if !first { // a copy can lack a task
+		maps.DeleteFunc(l.available, func(x id.ID, _ bool) bool { return !next.Tasks.Has(x) })
+	}
 	var known IDMap[Task]
 	if last != nil && last.Self == next.Self && !first {
 		known = last.Tasks
@@ -57,7 +63,30 @@ func (l *LocalTasks) Update(last, next *State, first bool, now time.Time, newID 
 			}
 		})
 	}
-	return l.keepEnded(next, now, newID).stop(l.stopping)
+	return l.keepEnded(next, now, newID).withAvailable(l.available).stop(l.stopping)
+}
+
+// SetAvailable records whether a task of this node passes its health check, for the results of later updates. It reports whether
+// that is news.
+func (l *LocalTasks) SetAvailable(task id.ID, available bool) bool {
+	if l.available == nil {
+		l.available = map[id.ID]bool{}
+	}
+	was, known := l.available[task]
+	l.available[task] = available
+	return !known || was != available
+}
+
+// withAvailable returns the state in which the given tasks are ready or not. A stopping task never becomes ready.
+func (s *State) withAvailable(available map[id.ID]bool) *State {
+	changes := map[id.ID]*Task{}
+	for x, is := range available {
+		if t, has := s.Tasks.Find(x); has && !t.Stopping && t.Ready != is {
+			t.Ready = is
+			changes[x] = &t
+		}
+	}
+	return s.WithTasks(changes)
 }
 
 // HasServed reports whether other nodes may send connections to a task.
