@@ -86,3 +86,33 @@ func TestThePermissionForLoopbackNeedsLevelSixAndStaysWithTheProbe(t *testing.T)
 	}
 	check(t, service("update --health-allow-loopback app"), 2, "", "needs --health-http or --health-tcp")
 }
+
+func TestTheHealthActionNeedsLevelSixAndStaysUntilItIsChanged(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	raiseToLevelFour(s)
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	const create = "create -d --no-resolve-image --name app --health-action withdraw alpine"
+	check(t, service(create), 1, "", "--health-action needs feature level 6")
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
+	for _, tt := range []struct {
+		line string
+		want bool
+	}{
+		{create, true},
+		{"update -d --health-http 80/up app", true},
+		{"update -d --health-action restart app", false},
+		{"update -d --health-action withdraw app", true},
+		{"update -d --no-healthcheck app", false},
+	} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		if got := service("inspect app").Out; strings.Contains(strings.Split(got, "PreviousSpec")[0], `"Action": "withdraw"`) != tt.want {
+			t.Errorf("%s: got %s, want the action: %t", tt.line, got, tt.want)
+		}
+	}
+	check(t, service("update --health-action ignore app"), 2, "", "want restart or withdraw")
+	check(t, service("create -d --no-resolve-image --mode replicated-job --health-action withdraw alpine"), 2, "", "the tasks of a job cannot be withdrawn")
+}

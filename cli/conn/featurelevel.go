@@ -79,6 +79,7 @@ var flagsOfField = map[string][]string{
 	"ContainerSpec.dns":            {"dns*"},
 	"ContainerSpec.health":         {"health-*", "no-healthcheck"},
 	"ContainerSpec.init":           {"init"},
+	"HealthCheck.action":           {"health-action"},
 	"HealthCheck.probe":            {"health-http", "health-tcp"},
 	"HealthProbe.allow_loopback":   {"health-allow-loopback"},
 	"Limits.swap_bytes":            {"memory-swap"},

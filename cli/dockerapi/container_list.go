@@ -187,6 +187,9 @@ func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 	out.State, out.Status = containerState(v.GetTask().GetStatus(), time.Now())
 	out.Health = &container.HealthSummary{Status: healthOf(v.GetTask(), svc)}
 	out.Status += healthNotes[out.Health.Status]
+	if taskstate.IsWithdrawn(v.GetTask().GetStatus()) {
+		out.Status += " (unhealthy)"
+	}
 	out.HostConfig.NetworkMode = string(networkMode(t))
 	for _, p := range templateOf(v.GetTask(), svc).GetHostPorts() {
 		port := portToDocker(p, swarm.PortConfigPublishModeHost)

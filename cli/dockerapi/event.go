@@ -130,6 +130,8 @@ func containerEvent(out events.Message, v *controlv1.Event) (events.Message, boo
 		out.Action, out.Actor.Attributes["exitCode"] = events.ActionDie, code
 	case v.GetAction() == taskstate.Name(taskstate.Running):
 		out.Action = events.ActionStart
+	case healthActions[v.GetAction()] != "":
+		out.Action = healthActions[v.GetAction()]
 	case v.GetAction() == "destroy" && v.GetAttributes()["node"] != "":
 		out.Action = events.ActionDestroy
 	default:

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -29,6 +30,7 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
 	keepProbe(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
+	keepHealthAction(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
 	servicespec.KeepMaxDelay(req.GetSpec(), v.GetService().GetSpec())
 	if !proto.Equal(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer()) {
 		servicespec.KeepSnapshots(req.GetTemplate(), v.GetTemplate())
@@ -49,6 +51,18 @@ func keepProbe(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck) {
 		merged.Health = proto.CloneOf(stored)
 	case !slices.Equal(merged.GetHealth().GetTest(), stored.GetTest()):
 		merged.Health.Probe = nil
+	}
+}
+
+// keepHealthAction keeps a stored action, which clients do not see, unless the update has turned the check off.
+func keepHealthAction(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck) {
+	if merged == nil || !containerspec.Withdraws(stored) {
+		return
+	}
+	merged.Health = cmp.Or(merged.GetHealth(), &modelv1.HealthCheck{})
+	merged.Health.Action = stored.GetAction()
+	if slices.Equal(merged.GetHealth().GetTest(), []string{containerspec.TestNone}) {
+		merged.Health.Action = modelv1.HealthAction_HEALTH_ACTION_UNSPECIFIED
 	}
 }
 

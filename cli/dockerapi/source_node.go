@@ -112,6 +112,8 @@ func nodeEvent(at int64, action string, v *controlv1.TaskView) events.Message {
 		out.Action = events.ActionStart
 	case "destroy":
 		out.Action = events.ActionDestroy
+	case "withdrawn", "returned":
+		out.Action = healthActions[action]
 	default:
 		out.Action, attributes["exitCode"] = events.ActionDie, strconv.Itoa(int(v.GetTask().GetStatus().GetExitCode()))
 	}

@@ -212,14 +212,19 @@ func hostAttachment(node string) []swarm.NetworkAttachment {
 }
 
 // dockerTaskStatus translates the state of a task. A task on a node without contact stays in the last
-// known state, because clients stop sending connections to tasks in any other one.
+// known state, because clients stop sending connections to tasks in any other one. For the same reason, a withdrawn task is starting.
 func dockerTaskStatus(v *controlv1.TaskView) swarm.TaskStatus {
 	status := v.GetTask().GetStatus()
-	state := status.GetState()
+	state, withdrawn := status.GetState(), taskstate.IsWithdrawn(status)
+	if withdrawn {
+		state = taskstate.Starting
+	}
 	out := swarm.TaskStatus{Timestamp: timeOf(max(status.GetAt(), v.GetTask().GetCreatedAt())), State: swarm.TaskState(taskstate.Name(state)), Message: taskstate.Name(state), Err: status.GetError()}
 	switch {
 	case v.GetUnknownSince() != 0:
 		out.Message = "state unknown since " + timeOf(v.GetUnknownSince()).Format(time.RFC3339) + ": no contact with the node"
+	case withdrawn:
+		out.Message, out.Err = "withdrawn", status.GetReadiness().GetReason()
 	case out.Err == "" && state == taskstate.Failed && status.GetExitCode() != 0:
 		out.Err = phrase.NonZeroExit(status.GetExitCode())
 	case out.Err == "" && !taskstate.Terminal(state):

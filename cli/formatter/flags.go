@@ -243,5 +243,5 @@ func byDesired(f *controlv1.Filter, v string) bool {
 // managers.
 func byState(_ *controlv1.Filter, v string) bool {
 	_, ok := taskstate.Parse(strings.ToLower(v))
-	return ok || strings.EqualFold(v, unknownState)
+	return ok || strings.EqualFold(v, unknownState) || strings.EqualFold(v, withdrawnState)
 }

@@ -121,10 +121,10 @@ func HostPortsOf(services []*controlv1.ServiceView) HostPorts {
 	return out
 }
 
-// of formats the ports of a task as Docker does: "*:8080->80/tcp,*:53->53/udp". Only a running task
+// of formats the ports of a task as Docker does: "*:8080->80/tcp,*:53->53/udp". Only an available task
 // has ports.
 func (h HostPorts) of(t *modelv1.Task) string {
-	if t.GetStatus().GetState() != taskstate.Running {
+	if !taskstate.IsAvailable(t.GetStatus()) {
 		return ""
 	}
 	var out []string

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -75,13 +76,20 @@ func TaskTable(services []*controlv1.ServiceView) Table {
 // ServiceDown follows the name of a service without a running task in messages.
 const ServiceDown = "is down, none of its tasks runs"
 
+// ServiceWithdrawn takes the place of ServiceDown if the tasks of the service can be withdrawn, so that they may still run.
+const ServiceWithdrawn = "is down, none of its tasks passes its health check"
+
 // Outages returns a warning for each service that should have a running task and has none. It leaves out jobs.
 func Outages(services []*controlv1.ServiceView) (warnings []string) {
 	for _, v := range services {
 		spec, wanted := v.GetService().GetSpec(), v.GetDesired() > 0 && !v.GetService().GetRemoving()
 		if wanted && v.GetRunning() == 0 && !servicemode.IsJob(spec) {
 			service := spec.GetName()
-			warnings = append(warnings, "service "+service+" "+ServiceDown+"; see: ctl explain "+service)
+			problem := ServiceDown
+			if containerspec.Withdraws(v.GetTemplate().GetContainer().GetHealth()) {
+				problem = ServiceWithdrawn
+			}
+			warnings = append(warnings, "service "+service+" "+problem+"; see: ctl explain "+service)
 		}
 	}
 	return warnings

@@ -24,6 +24,8 @@ func SuccessorStep(v *controlv1.TaskView) string {
 		return "its successor waits: " + cmp.Or(t.GetReason(), "it has no node yet")
 	case v.GetUnknownSince() != 0:
 		return "no contact with " + node + ", which has its successor"
+	case taskstate.IsWithdrawn(t.GetStatus()):
+		return "its successor is withdrawn on " + node + ": " + t.GetStatus().GetReadiness().GetReason()
 	case state < taskstate.Ready:
 		return node + " prepares its successor"
 	case t.GetDesired() == taskstate.Ready:

@@ -131,10 +131,16 @@ func taskName(t *controlv1.TaskView, ids bool) string {
 	return service + "." + ID(t.GetTask().GetNode())
 }
 
-// stateName returns the current state, or "unknown" if the node is lost.
+// withdrawnState is shown for a task that keeps running although it fails its health check.
+const withdrawnState = "withdrawn"
+
+// stateName returns the current state, "unknown" if the node is lost, or "withdrawn".
 func stateName(t *controlv1.TaskView) string {
 	if t.GetUnknownSince() != 0 {
 		return unknownState
+	}
+	if taskstate.IsWithdrawn(t.GetTask().GetStatus()) {
+		return withdrawnState
 	}
 	return taskstate.Name(t.GetTask().GetStatus().GetState())
 }
@@ -145,14 +151,27 @@ func currentState(t *controlv1.TaskView, now int64) string {
 	if pull := PullProgress(t.GetPull()); pull != "" {
 		return Title(stateName(t)) + " " + pull
 	}
-	at := cmp.Or(t.GetUnknownSince(), t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
+	at := cmp.Or(t.GetUnknownSince(), WithdrawnSince(t.GetTask()), t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
 	return Title(stateName(t)) + " " + Ago(at, now)
 }
 
-// taskError returns in quotes why a task failed or why it waits.
+// WithdrawnSince returns the log time since which a task is withdrawn, or 0.
+func WithdrawnSince(t *modelv1.Task) int64 {
+	if !taskstate.IsWithdrawn(t.GetStatus()) {
+		return 0
+	}
+	return t.GetStatus().GetReadiness().GetAt()
+}
+
+// FailureText returns the error of a task, or else why it is withdrawn or was at its end. It can be empty.
+func FailureText(status *modelv1.TaskStatus) string {
+	return cmp.Or(status.GetError(), status.GetReadiness().GetReason())
+}
+
+// taskError returns in quotes why a task failed, why it is withdrawn or why it waits.
 func taskError(t *controlv1.TaskView, whole bool) string {
 	status := t.GetTask().GetStatus()
-	text := status.GetError()
+	text := FailureText(status)
 	switch {
 	case text != "":
 	case status.GetState() == taskstate.Failed && status.GetExitCode() != 0:

@@ -57,9 +57,10 @@ func (d *drain) newFailures(ctx context.Context) (warnings []string) {
 	for _, v := range tasks {
 		t, service := v.GetTask(), formatter.ID(v.GetTask().GetService())
 		state, ofDrain := t.GetStatus().GetState(), formatter.IsSuccessor(t) && t.GetCreatedIndex() > d.node.GetMeta().GetVersion()
-		if ofDrain && (state == taskstate.Rejected || state == taskstate.Failed) && !d.services[service] {
+		hasFailed := state == taskstate.Rejected || state == taskstate.Failed || taskstate.IsWithdrawn(t.GetStatus())
+		if ofDrain && hasFailed && !d.services[service] {
 			d.services[service] = true
-			warnings = append(warnings, fmt.Sprintf("the successor of %s has failed on node %s: %s", formatter.TaskName(v), v.GetNodeName(), cmp.Or(t.GetStatus().GetError(), taskstate.Name(state))))
+			warnings = append(warnings, fmt.Sprintf("the successor of %s has failed on node %s: %s", formatter.TaskName(v), v.GetNodeName(), cmp.Or(formatter.FailureText(t.GetStatus()), taskstate.Name(state))))
 		}
 	}
 	return warnings
@@ -91,11 +92,15 @@ func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, 
 	if err != nil {
 		return nil, false, err
 	}
-	furthest := map[string]taskstate.State{}
+	furthest, withdrawn := map[string]taskstate.State{}, map[string]bool{}
 	for _, v := range tasks {
 		if t := slot.FromList(v); t.Wanted() && !t.Ended() && v.GetUnknownSince() == 0 {
 			service := string(v.GetTask().GetService())
-			furthest[service] = max(furthest[service], t.Observed)
+			if taskstate.Withdrawn(t.Observed, t.Readiness) {
+				withdrawn[service] = true
+			} else {
+				furthest[service] = max(furthest[service], t.Observed)
+			}
 		}
 	}
 	for _, v := range services {
@@ -103,10 +108,14 @@ func (d *drain) outages(ctx context.Context) (warnings []string, starting bool, 
 		if state == taskstate.Running {
 			continue
 		}
-		if state > taskstate.Pending {
-			problem = "has no running task yet, one is starting"
+		switch {
+		case state > taskstate.Pending:
+			problem, starting = "has no running task yet, one is starting", true
+		case withdrawn[string(v.GetService().GetId())]:
+			problem = formatter.ServiceWithdrawn
+		case state != taskstate.Pending: // without a task, the next can follow at once
+			starting = true
 		}
-		starting = starting || state != taskstate.Pending // without a task, the next can follow at once
 		service := v.GetService().GetSpec().GetName()
 		warnings = append(warnings, fmt.Sprintf("service %s %s; see: ctl explain %[1]s", service, problem))
 	}

@@ -205,7 +205,9 @@ func (v *View) hasRunFor(d time.Duration, now int64) bool {
 		return false
 	}
 	for _, t := range v.tasks {
-		if t.GetTask().GetDesired() <= taskstate.Running && t.GetUnknownSince() != 0 || !isOld(cmp.Or(t.GetStateSince(), t.GetTask().GetStatus().GetAt())) {
+		status := t.GetTask().GetStatus()
+		changedAt := max(cmp.Or(t.GetStateSince(), status.GetAt()), status.GetReadiness().GetAt())
+		if t.GetTask().GetDesired() <= taskstate.Running && t.GetUnknownSince() != 0 || !isOld(changedAt) {
 			return false
 		}
 	}

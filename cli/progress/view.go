@@ -133,6 +133,8 @@ type Slot struct {
 	done, final bool
 	// awaitsRegistry reports that the slot has further attempts only because its registry is unreachable.
 	awaitsRegistry bool
+	// withdrawn reports that the task has the revision of the goal, and keeps running although it fails its health check.
+	withdrawn bool
 }
 
 // Report returns the current progress.
@@ -174,15 +176,18 @@ func (v *View) Report() Report {
 		if v.goal.Moves && phrase.IsMovesFailed(message) {
 			r.Fault = errors.New(message)
 		}
+		r.Fault = cmp.Or(r.Fault, v.onlyWithdrawnLeft(r))
 	case modelv1.UpdateState_UPDATE_STATE_PAUSED:
 		r.Fault = fmt.Errorf("service update paused: %s", phrase.UpdatePaused.Trim(message))
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
 		r.Fault = fmt.Errorf("service rollback paused: %s", phrase.RollbackPaused.Trim(message))
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		r.Monitored = true
-		if !v.goal.Rollback && r.Converged {
+		withdrawn := v.onlyWithdrawnLeft(r)
+		if !v.goal.Rollback && (r.Converged || withdrawn != nil) {
 			r.Fault = fmt.Errorf("service update rolled back: %s%s", phrase.UpdateRolledBack.Trim(message), v.rollbackCause())
 		}
+		r.Fault = cmp.Or(r.Fault, withdrawn)
 	}
 	if r.Fault = cmp.Or(r.Fault, v.overtaken(r)); r.Fault != nil && r.Done < r.Total {
 		r.Fault = v.withOutage(r.Fault)
@@ -196,7 +201,7 @@ func (v *View) explainFailure(message string) string {
 	for id, t := range v.tasks {
 		if name := formatter.ID([]byte(id)); name != "" && strings.Contains(message, name) {
 			message = strings.Replace(message, name, v.service.GetService().GetSpec().GetName()+"."+slotKey(t), 1)
-			if reason := t.GetTask().GetStatus().GetError(); reason != "" {
+			if reason := formatter.FailureText(t.GetTask().GetStatus()); reason != "" {
 				message += ": " + strings.Join(strings.Fields(reason), " ")
 			}
 			return message
@@ -212,7 +217,7 @@ func (v *View) rollbackCause() string {
 	for _, t := range v.tasks {
 		task := t.GetTask()
 		ofUpdate := task.GetCreatedIndex() > v.goal.Version && task.GetRevision() != v.service.GetService().GetTarget()
-		failed := isFailure(task.GetStatus().GetState()) && task.GetStatus().GetError() != ""
+		failed := isFailure(task.GetStatus().GetState()) && task.GetStatus().GetError() != "" || task.GetStatus().GetReadiness().GetWithdrawn()
 		if ofUpdate && failed && (first == nil || task.GetCreatedIndex() < first.GetTask().GetCreatedIndex()) {
 			first = t
 		}
@@ -220,7 +225,7 @@ func (v *View) rollbackCause() string {
 	if first == nil {
 		return ""
 	}
-	reason := strings.Join(strings.Fields(first.GetTask().GetStatus().GetError()), " ")
+	reason := strings.Join(strings.Fields(formatter.FailureText(first.GetTask().GetStatus())), " ")
 	return fmt.Sprintf("; task %s.%s had failed: %s", v.service.GetService().GetSpec().GetName(), slotKey(first), reason)
 }
 
@@ -277,9 +282,9 @@ func (v *View) servingSlots() map[string]bool {
 	return slots
 }
 
-// serves reports whether t runs and should.
+// serves reports whether t is available and should run.
 func serves(t *controlv1.TaskView) bool {
-	return t.GetTask().GetDesired() <= taskstate.Running && t.GetTask().GetStatus().GetState() == taskstate.Running && t.GetUnknownSince() == 0
+	return t.GetTask().GetDesired() <= taskstate.Running && taskstate.IsAvailable(t.GetTask().GetStatus()) && t.GetUnknownSince() == 0
 }
 
 // addFailures sets the errors of the newest tasks that failed, of those that count. The managers start the next task after
@@ -343,6 +348,9 @@ func (v *View) slot(t *controlv1.TaskView, final bool) Slot {
 	if s.Error == "" && s.State <= taskstate.Pending {
 		s.Error = task.GetReason()
 	}
+	if taskstate.IsWithdrawn(task.GetStatus()) {
+		s.Error, s.withdrawn = "withdrawn: "+task.GetStatus().GetReadiness().GetReason(), v.hasTargetRevision(task)
+	}
 	if t.GetUnknownSince() != 0 {
 		s.Error = cmp.Or(task.GetReason(), "its node is lost")
 	}
@@ -353,7 +361,7 @@ func (v *View) slot(t *controlv1.TaskView, final bool) Slot {
 	}
 	s.awaitsRegistry = v.hasTargetRevision(task) && awaitsRegistry(task, v.service.GetService().GetSpec().GetRestart())
 	s.final = v.hasTargetRevision(task) && final
-	s.done = s.State == taskstate.Running && t.GetUnknownSince() == 0 && v.hasTargetRevision(task) || s.final && s.State == taskstate.Complete
+	s.done = taskstate.IsAvailable(task.GetStatus()) && t.GetUnknownSince() == 0 && v.hasTargetRevision(task) || s.final && s.State == taskstate.Complete
 	if s.Error == "" && s.State == taskstate.Complete && !s.done {
 		s.Error = "its program has ended"
 	}

@@ -17,6 +17,7 @@ type healthcheck struct {
 	StartPeriod   time.Duration `json:",omitempty"`
 	StartInterval time.Duration `json:",omitempty"`
 	Retries       uint32        `json:",omitempty"`
+	Action        string        `json:",omitempty"`
 }
 
 type healthProbe struct {
@@ -32,6 +33,7 @@ func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 	out := &healthcheck{
 		Test: h.GetTest(), Interval: time.Duration(h.GetInterval()), Timeout: time.Duration(h.GetTimeout()),
 		StartPeriod: time.Duration(h.GetStartPeriod()), StartInterval: time.Duration(h.GetStartInterval()), Retries: h.GetRetries(),
+		Action: healthAction(h),
 	}
 	if p := h.GetProbe(); p != nil {
 		out.Probe = &healthProbe{Port: p.GetPort(), HTTPPath: p.GetHttpPath(), AllowLoopback: p.GetAllowLoopback()}
@@ -39,8 +41,17 @@ func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 	return out
 }
 
+// healthAction returns the name of the action of a check, or "" for the default.
+func healthAction(h *modelv1.HealthCheck) string {
+	if containerspec.Withdraws(h) {
+		return "withdraw"
+	}
+	return ""
+}
+
 // prettyHealth omits the values that come from the image.
 func prettyHealth(d *formatter.Details, h *modelv1.HealthCheck) {
+	d.Field("Action", healthAction(h))
 	d.Field("Interval", duration(h.GetInterval()))
 	d.Field("Retries", number(int64(h.GetRetries())))
 	d.Field("StartPeriod", duration(h.GetStartPeriod()))

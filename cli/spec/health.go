@@ -17,9 +17,10 @@ func healthFlags() []cli.Flag {
 		text("health-http", "check the health with a GET request to `PORT/PATH` in each container, such as 8080/healthz; a status of 200 to 399 is healthy"),
 		text("health-tcp", "check the health with a connection to `PORT` in each container"),
 		&cli.BoolFlag{Name: "health-allow-loopback", Usage: "let updates succeed after which the port of --health-http or --health-tcp answers only on loopback"},
+		text("health-action", "`ACTION` for a task that fails its health check: restart, or withdraw to keep it running without connections until it passes (default: restart)"),
 		text("health-interval", "check the health every `TIME` (default: 30s)"),
 		text("health-timeout", "end a health check after `TIME`; it has then failed (default: 30s)"),
-		text("health-retries", "replace the task after `NUMBER` failed health checks in a row (default: 3)"),
+		text("health-retries", "restart or withdraw the task after `NUMBER` failed health checks in a row (default: 3)"),
 		text("health-start-period", "do not count failed health checks for `TIME` after the start"),
 		text("health-start-interval", "check the health every `TIME` until the container is healthy (default: 5s)"),
 		&cli.BoolFlag{Name: "no-healthcheck", Usage: "do not check the health, even if the image has a health check"},
@@ -29,7 +30,7 @@ func healthFlags() []cli.Flag {
 // healthValues are the flags that set a value of the health check.
 var healthValues = []string{
 	"health-cmd", "health-http", "health-tcp", "health-allow-loopback", "health-interval", "health-timeout", "health-retries",
-	"health-start-period", "health-start-interval",
+	"health-start-period", "health-start-interval", "health-action",
 }
 
 // health returns the health check after the flags have changed h, which may be nil. As in Docker,
@@ -52,11 +53,20 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	if p.f.IsSet("health-retries") {
 		next.Retries = uint32(p.between("health-retries", 0, 1<<20)) //nolint:gosec // the range is checked
 	}
+	set(p, &next.Action, "health-action", p.healthAction)
 	set(p, &next.Interval, "health-interval", p.duration)
 	set(p, &next.Timeout, "health-timeout", p.duration)
 	set(p, &next.StartPeriod, "health-start-period", p.duration)
 	set(p, &next.StartInterval, "health-start-interval", p.duration)
 	return next
+}
+
+// healthAction returns the action in a flag. An empty text means the default.
+func (p *parser) healthAction(name string) modelv1.HealthAction {
+	text := p.f.String(name)
+	action, known := containerspec.HealthActions()[text]
+	p.check(known || text == "", fmt.Sprintf("--%s %q: want restart or withdraw", name, text))
+	return action
 }
 
 // allowLoopback applies --health-allow-loopback to a probe, which may be nil. Without the flag, the probe keeps the setting

@@ -20,6 +20,7 @@ import (
 var keysOfField = map[string][]string{
 	"ContainerSpec.csi_controller":  {"x-skep"},
 	"ContainerSpec.csi_node":        {"x-skep"},
+	"HealthCheck.action":            {"x-skep", "health-action"},
 	"HealthCheck.probe":             {"x-skep"},
 	"Mount.type":                    {"volumes"},
 	"PublishedPort.from":            {"ports"},

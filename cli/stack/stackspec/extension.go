@@ -19,7 +19,7 @@ import (
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, csi-controller, csi-node, exclusive, health-allow-loopback, health-http, health-tcp and identity"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp and identity"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -40,6 +40,8 @@ func (t *translator) setExtension(out *Service, value any) {
 		case "exclusive":
 			out.Spec.Exclusive = choose(t, at, text, map[string]bool{"true": true, "false": false})
 			out.NotExclusive = text == "false"
+		case "health-action":
+			t.setHealthAction(at, out.Template.GetContainer(), text)
 		case allowLoopbackKey: // below, because it needs the probe
 		case "health-http":
 			t.setProbe(at, out.Template.GetContainer(), containerspec.ParseHTTPProbe, text)
@@ -57,6 +59,18 @@ func (t *translator) setExtension(out *Service, value any) {
 	}
 	if value, ok := own[allowLoopbackKey]; ok {
 		t.allowLoopback(out.Path.With(ownKey, allowLoopbackKey), out.Template.GetContainer().GetHealth().GetProbe(), fmt.Sprint(value))
+	}
+}
+
+// setHealthAction translates health-action. It applies also to the check of the image.
+func (t *translator) setHealthAction(at Path, c *modelv1.ContainerSpec, text string) {
+	switch action := choose(t, at, text, containerspec.HealthActions()); {
+	case action == modelv1.HealthAction_HEALTH_ACTION_UNSPECIFIED:
+	case slices.Equal(c.GetHealth().GetTest(), []string{"NONE"}):
+		t.warn(at, "no effect: the healthcheck is disabled")
+	default:
+		c.Health = cmp.Or(c.GetHealth(), &modelv1.HealthCheck{})
+		c.Health.Action = action
 	}
 }
 

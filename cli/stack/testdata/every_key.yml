@@ -71,6 +71,7 @@ services:
       identity: {command: /reload}
       health-http: 9100/metrics
       health-allow-loopback: true
+      health-action: withdraw
     deploy: {mode: global, endpoint_mode: dnsrr}
   db:
     image: db:1

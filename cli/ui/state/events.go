@@ -42,7 +42,7 @@ func (e Event) Attribute(name string) string { return e.GetAttributes()[name] }
 
 // passing reports whether an event only shows that a task is on its way, or that it has ended as planned.
 func (e Event) passing() bool {
-	return e.GetType() == "task" && !e.Is("task", "running", "failed", "rejected", "pending")
+	return e.GetType() == "task" && !e.Is("task", "running", "failed", "rejected", "pending", "withdrawn", "returned")
 }
 
 // hasEventsUpTo reports whether the log entry of e was read before. A manager that starts sends its events again, while it

@@ -98,7 +98,8 @@ func (s *Service) UpdateFailure() (where *Slot, failed *controlv1.TaskView) {
 	for _, slo := range s.Slots {
 		for _, t := range slo.Tasks {
 			ofUpdate := t.GetTask().GetRevision() == s.GetService().GetTarget() && changedAt(t) >= s.GetService().GetUpdate().GetStartedAt()
-			if ofUpdate && slo.failed(t) && t.GetTask().GetCreatedIndex() >= failed.GetTask().GetCreatedIndex() {
+			hasFailed := slo.failed(t) || t.GetTask().GetStatus().GetReadiness().GetWithdrawn()
+			if ofUpdate && hasFailed && t.GetTask().GetCreatedIndex() >= failed.GetTask().GetCreatedIndex() {
 				where, failed = slo, t
 			}
 		}

@@ -23,7 +23,7 @@ type Phase int
 
 // The values of Phase.
 const (
-	// Failing means that the task has failed, or that the last ones did and this one has not run for long.
+	// Failing means that the task has failed or is withdrawn, or that the last ones did and this one has not run for long.
 	Failing Phase = iota
 	// Lost means that the node of the task is absent.
 	Lost
@@ -72,7 +72,7 @@ func stateOf(t *controlv1.TaskView) taskstate.State { return t.GetTask().GetStat
 
 // changedAt returns when a task got its state.
 func changedAt(t *controlv1.TaskView) int64 {
-	return cmp.Or(t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
+	return cmp.Or(formatter.WithdrawnSince(t.GetTask()), t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
 }
 
 // ChangedAt returns when the current task got its state.
@@ -159,6 +159,9 @@ func (s *Slot) phase(now int64) Phase {
 		return Failing
 	case !holdsSlot(s.Task): // its successor comes when it has stopped
 		return Starting
+	case s.Withdrawn():
+		s.Failure = s.Task
+		return Failing
 	case len(task.GetNode()) == 0 && task.GetReason() != "", formatter.VolumeFault(task) != "":
 		return Waiting
 	case s.previous() != nil && s.view.InCrashLoop(s.Task, s.previous(), now):
@@ -170,6 +173,11 @@ func (s *Slot) phase(now int64) Phase {
 		return Outdated
 	}
 	return Running
+}
+
+// Withdrawn reports whether the current task keeps running although it fails its health check.
+func (s *Slot) Withdrawn() bool {
+	return holdsSlot(s.Task) && taskstate.IsWithdrawn(s.Task.GetTask().GetStatus())
 }
 
 // successorWaits reports whether the managers have a reason to give the successor no node.
@@ -222,7 +230,7 @@ func (s *Slot) RecentFailure(now int64) int64 {
 	return changedAt(before)
 }
 
-// Runs reports whether the container of the slot runs now. It also does between the failures of a crash loop.
+// Runs reports whether the container of the slot runs now and is not withdrawn. It also does between the failures of a crash loop.
 func (s *Slot) Runs() bool {
 	return s.Phase == Running || s.Phase == Outdated || s.Phase == Failing && s.Failure != s.Task && s.State() == taskstate.Running
 }

@@ -119,6 +119,10 @@ func describeTask(e state.Event) (Kind, string) {
 		return Success, "runs on " + e.Attribute("node")
 	case "pending":
 		return Warning, because("waits", e)
+	case "withdrawn":
+		return Warning, because("was withdrawn on "+e.Attribute("node"), e)
+	case "returned":
+		return Note, "passes its health check again"
 	}
 	return Failed, because("failed on "+e.Attribute("node"), e)
 }

@@ -24,6 +24,9 @@ func Trouble(s *state.Service) string {
 	case state.TaskFails:
 		nodes := Names(s.In(state.Failing), func(slo *state.Slot) string { return cmp.Or(slo.Failure.GetNodeName(), "a former node") })
 		slices.SortFunc(nodes, formatter.CompareNatural)
+		if !slices.ContainsFunc(s.In(state.Failing), func(slo *state.Slot) bool { return !slo.Withdrawn() }) {
+			return "fails its health check on " + List(slices.Compact(nodes))
+		}
 		return "fails on " + List(slices.Compact(nodes))
 	case state.OnlyLoopback:
 		return "answers only on loopback"
@@ -86,6 +89,8 @@ func replicas(s *state.Service) string {
 	switch up, wanted := s.Up(), s.Needed(); {
 	case wanted == 0 && up == 0:
 		return "It has no tasks."
+	case slices.ContainsFunc(s.Slots, (*state.Slot).Withdrawn):
+		return fmt.Sprintf("%s of %s %s connections.", Number(up), Count(wanted, "task"), Verb(up, "gets", "get"))
 	case wanted == 1 && up == 0:
 		return "Its task does not run."
 	case up != wanted:
@@ -162,6 +167,9 @@ func Slot(s *state.Slot) string {
 		if u := s.Unresponsive(); u != nil {
 			return sickness.TaskText(s.Node.Name, u)
 		}
+		if s.Withdrawn() {
+			return "withdrawn: " + TaskEnd(s.Task)
+		}
 		if s.Runs() {
 			return "runs again after: " + TaskEnd(s.Failure)
 		}
@@ -207,11 +215,11 @@ func step(s *state.Slot) string {
 	return "is being prepared"
 }
 
-// TaskEnd returns why a task has ended, or "" if that is not known.
+// TaskEnd returns why a task has ended or is withdrawn, or "" if that is not known.
 func TaskEnd(t *controlv1.TaskView) string {
 	switch status := t.GetTask().GetStatus(); {
-	case status.GetError() != "":
-		return strings.TrimPrefix(status.GetError(), "task: ")
+	case formatter.FailureText(status) != "":
+		return strings.TrimPrefix(formatter.FailureText(status), "task: ")
 	case status.GetState() == taskstate.Complete && t.GetTask().GetRun() == 0:
 		return "its program has ended"
 	case status.GetState() == taskstate.Failed:

@@ -170,7 +170,11 @@ func healthCheck(h *modelv1.HealthCheck) setting {
 		return setting{}
 	}
 	const defaultInterval = 30 * time.Second
-	return setting{"Health check", cut(check, maxOutputLine), "every " + cmp.Or(time.Duration(h.GetInterval()), defaultInterval).String()}
+	note := "every " + cmp.Or(time.Duration(h.GetInterval()), defaultInterval).String()
+	if containerspec.Withdraws(h) {
+		note += "; a task that fails is withdrawn"
+	}
+	return setting{"Health check", cut(check, maxOutputLine), note}
 }
 
 // resources formats the amounts that are set: "2 CPU, 1GiB".

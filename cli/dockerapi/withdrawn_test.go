@@ -1,0 +1,37 @@
+package dockerapi
+
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestAnUpdateKeepsTheHealthActionUnlessItTurnsTheCheckOff(t *testing.T) {
+	t.Parallel()
+	v := serviceWithProbe()
+	v.Template.Container.Health = &modelv1.HealthCheck{Test: []string{"CMD", "up"}, Action: modelv1.HealthAction_HEALTH_ACTION_WITHDRAW}
+	for check, want := range map[*container.HealthConfig]bool{
+		nil: true, {Retries: 7}: true, {Test: []string{"CMD", "other"}}: true, {Test: []string{"NONE"}}: false,
+	} {
+		sent := storedSpec(v, v.GetTemplate(), false)
+		sent.TaskTemplate.ContainerSpec.Image, sent.TaskTemplate.ContainerSpec.Healthcheck = "web:2", check
+		if got := updateWith(t, v, sent).GetTemplate().GetContainer().GetHealth(); containerspec.Withdraws(got) != want {
+			t.Errorf("%+v: got %v, want the action: %t", check, got, want)
+		}
+	}
+}
+
+func TestProxiesSeeAWithdrawnTaskAsStartingAndItsContainerAsUnhealthy(t *testing.T) {
+	t.Parallel()
+	task := &modelv1.Task{Status: &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true}}}
+	state, health := dockerTaskStatus(&controlv1.TaskView{Task: task}).State, healthOf(task, serviceWithProbe())
+	if state != swarm.TaskStateStarting || health != container.Unhealthy {
+		t.Errorf("the task is %s and its container %s, want starting and unhealthy", state, health)
+	}
+}
