@@ -114,5 +114,4 @@ func TestTheHealthActionNeedsLevelSixAndStaysUntilItIsChanged(t *testing.T) {
 		}
 	}
 	check(t, service("update --health-action ignore app"), 2, "", "want restart or withdraw")
-	check(t, service("create -d --no-resolve-image --mode replicated-job --health-action withdraw alpine"), 2, "", "the tasks of a job cannot be withdrawn")
 }

@@ -26,3 +26,17 @@ func TestAnInvalidProbeIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestTheTasksOfAJobCannotBeWithdrawn(t *testing.T) {
+	t.Parallel()
+	for spec, refused := range map[*modelv1.ServiceSpec]bool{
+		{Name: "web"}: false,
+		{Name: "job", Mode: &modelv1.ServiceSpec_GlobalJob{GlobalJob: &modelv1.GlobalJob{}}}: true,
+	} {
+		check := &modelv1.HealthCheck{Action: modelv1.HealthAction_HEALTH_ACTION_WITHDRAW}
+		_, _, err := Complete(spec, &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine", Health: check}})
+		if got := strings.Contains(fmt.Sprint(err), "cannot be withdrawn"); got != refused {
+			t.Errorf("%s: got %v, want a refusal: %t", spec.GetName(), err, refused)
+		}
+	}
+}
