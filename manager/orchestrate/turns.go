@@ -36,7 +36,9 @@ func (p *planner) giveTurns() {
 		case s.onFaultyNode: // it may never go on, so it delays only the turns of such slots
 		case t.Live() && p.awaitsReturn(t):
 		case t.Withdrawn(): // it may never return, so the others wait only for its replacement
-			p.recovering = p.recovering || s.Successor.Placed() && !s.Successor.Withdrawn()
+			if s.Successor.Placed() && !s.Successor.Withdrawn() {
+				p.recovering = true
+			}
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
 		case p.betweenTasks(s), t.Runs():

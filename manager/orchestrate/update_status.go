@@ -92,7 +92,7 @@ func (p *planner) fail(t *Task) {
 }
 
 func failureText(t *Task) string {
-	if t.FailsCheck() && !t.EndedByItself() {
+	if !t.EndedByItself() { // a failure without an end
 		return "was withdrawn"
 	}
 	switch t.Observed {
