@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"strconv"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network"
@@ -24,7 +25,7 @@ type Environment struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Interfaces returns the addresses of each interface that is up.
 	Interfaces func() (map[string][]netip.Addr, error)
-	// Runtime returns the container runtime of a node.
+	// Runtime returns the container runtime of a node. Its containers have no volumes, unless it is a volumeUser.
 	Runtime func(cluster, node id.ID, identities exec.Identities) exec.Runtime
 	// Observer receives every change of the state while the node is a manager. May be nil.
 	Observer store.Observer
@@ -83,6 +84,26 @@ type runtime interface {
 	exec.Runtime
 	Run(ctx context.Context) error
 	Close() error
+}
+
+// moveNetwork carries the moves of volumes in an Environment.
+type moveNetwork struct{ mem *member }
+
+func (m moveNetwork) Listen(_ context.Context, port int) (net.Listener, error) {
+	host := m.mem.advertised()
+	if withoutPort, _, err := net.SplitHostPort(host); err == nil {
+		host = withoutPort
+	}
+	return m.mem.node.cfg.Environment.Listen(net.JoinHostPort(host, strconv.Itoa(port)))
+}
+
+func (m moveNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return m.mem.node.cfg.Environment.Dial(ctx, address)
+}
+
+// A volumeUser is a runtime of an Environment that can give the volumes of the node to its containers.
+type volumeUser interface {
+	WithVolumes(volumes exec.Volumes) exec.Runtime
 }
 
 // sharedRuntime is a runtime that all memberships of a node share.

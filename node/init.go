@@ -337,7 +337,11 @@ func (n *Node) removeContainers(ctx context.Context, who ca.Identity, force bool
 // output stores what they print, guards end those of exclusive services, and identities keep their certificates.
 func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containerd.Output, guards exec.Guards, identities exec.Identities) (runtime, error) {
 	if n.cfg.Environment != nil {
-		return sharedRuntime{n.cfg.Environment.Runtime(who.Cluster, who.Node, identities)}, nil
+		rt := n.cfg.Environment.Runtime(who.Cluster, who.Node, identities)
+		if user, ok := rt.(volumeUser); ok {
+			rt = user.WithVolumes(n.volumes)
+		}
+		return sharedRuntime{rt}, nil
 	}
 	return containerd.New(containerd.Config{
 		Address: n.containerdAddress(), Cluster: who.Cluster, Node: who.Node, BundleDirs: bundle.Parents(n.cfg.StateDir),

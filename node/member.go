@@ -95,6 +95,9 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		node: n, identity: cred.Identity, me: me, changed: make(chan struct{}), clockChecks: make(chan *cav1.Manager, 1),
 		farewell: modelv1.Farewell_FAREWELL_RESTARTING, mover: volume.NewMover(n.volumes, n.holder, volume.MovePort),
 	}
+	if n.cfg.Environment != nil {
+		mem.mover.UseNetwork(moveNetwork{mem})
+	}
 	mem.suspectClone(ctx)
 	mem.updateAddress(ctx)
 	mem.me = n.ensureWireGuardKey(ctx, mem.me)

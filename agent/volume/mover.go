@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -56,6 +57,7 @@ type Mover struct {
 	volumes *Manager
 	cred    *ca.Holder
 	port    int
+	network Network
 
 	mu        sync.Mutex      // guards the fields below; held for memory only
 	accepts   bool            // Run runs, so transfers can start
@@ -66,7 +68,26 @@ type Mover struct {
 
 // NewMover returns a Mover, which listens at port during a move. Run runs it.
 func NewMover(volumes *Manager, cred *ca.Holder, port int) *Mover {
-	return &Mover{volumes: volumes, cred: cred, port: port, transfers: make(map[id.ID]*transfer)}
+	return &Mover{volumes: volumes, cred: cred, port: port, network: hostNetwork{}, transfers: make(map[id.ID]*transfer)}
+}
+
+// A Network connects the two nodes of a move.
+type Network interface {
+	Listen(ctx context.Context, port int) (net.Listener, error)
+	Dial(ctx context.Context, address string) (net.Conn, error)
+}
+
+// UseNetwork replaces the network of the host, for tests of whole nodes. Call it before Run.
+func (m *Mover) UseNetwork(n Network) { m.network = n }
+
+type hostNetwork struct{}
+
+func (hostNetwork) Listen(ctx context.Context, port int) (net.Listener, error) {
+	return (&net.ListenConfig{}).Listen(ctx, "tcp", ":"+strconv.Itoa(port))
+}
+
+func (hostNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return (&net.Dialer{Timeout: handshakeTimeout}).DialContext(ctx, "tcp", address)
 }
 
 // Run runs the transfers until ctx ends. It deletes what an earlier process has left: incomplete copies, and the rest of

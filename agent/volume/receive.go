@@ -116,7 +116,7 @@ func (m *Mover) mayReceive(name string, x id.ID) error {
 // fetch writes the data of the other node below dir, and compares it with what has arrived.
 func (m *Mover) fetch(ctx context.Context, t *transfer, req *dispatchv1.ReceiveVolumeRequest, config *tls.Config, dir string) error {
 	address := net.JoinHostPort(req.GetFrom().GetAddress(), strconv.Itoa(int(req.GetPort())))
-	raw, err := (&net.Dialer{Timeout: handshakeTimeout}).DialContext(ctx, "tcp", address)
+	raw, err := m.network.Dial(ctx, address)
 	if err != nil {
 		return fmt.Errorf("%w; TCP port %d of the old node must be open to the new one", err, req.GetPort())
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -129,7 +128,7 @@ func (m *Mover) maySend(name string, volume []byte) error {
 
 // awaitPeer returns the connection of the other node. It closes those of others.
 func (m *Mover) awaitPeer(ctx context.Context, t *transfer, config *tls.Config) (*tls.Conn, error) {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", ":"+strconv.Itoa(m.port))
+	l, err := m.network.Listen(ctx, m.port)
 	if errors.Is(err, unix.EADDRINUSE) {
 		return nil, fmt.Errorf("TCP port %d is in use by another program or another move", m.port)
 	}
@@ -138,9 +137,11 @@ func (m *Mover) awaitPeer(ctx context.Context, t *transfer, config *tls.Config) 
 	}
 	defer l.Close()
 	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
+	port := m.port
 	if a, ok := l.Addr().(*net.TCPAddr); ok {
-		t.listening <- a.Port
+		port = a.Port
 	}
+	t.listening <- port
 	var refused error
 	for {
 		raw, err := l.Accept()
