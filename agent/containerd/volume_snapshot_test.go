@@ -83,12 +83,15 @@ func (h *snapshotHost) awaitFile(name string) {
 	h.eventually("the volume has "+name, func() bool { return unix.Access(h.path("_data/"+name), unix.F_OK) == nil })
 }
 
+var snapshotHistory = id.New()
+
 func (h *snapshotHost) task(tmpl *modelv1.TaskTemplate, snapshot *modelv1.VolumeSnapshot) (exec.Spec, exec.Controller) {
 	tmpl.Container.Mounts = []*modelv1.Mount{volumeMount(h.volume, "/v")}
 	tmpl.Container.Mounts[0].VolumeSnapshot = snapshot
 	spec, team := h.spec(tmpl), h.team
 	spec.Pins, spec.Exclusive = map[string]exec.Pin{h.volume: h.pin}, h.exclusive
 	spec.Team = func() *modelv1.TeamSpec { return team }
+	spec.History = func() id.ID { return snapshotHistory }
 	spec.Assigned = func(task id.ID) (exec.Spec, bool) { other, ok := h.specs[task]; return other, ok }
 	h.specs[spec.Task] = spec
 	c := h.runtime.Task(spec)
@@ -129,8 +132,8 @@ func (h *snapshotHost) showsFiles() {
 		if report.Pause > 0 != (method == byFreeze) || !slices.Equal(report.HighIDs, []uint32{100001}) {
 			h.t.Errorf("%v: report %+v, want the owner, and a pause only for a freeze", method, report)
 		}
-		if len(report.Data) != 1 || report.Data["/v"] != h.pin.ID.String() {
-			h.t.Errorf("%v: report %+v, want the data %s at /v", method, report, h.pin.ID)
+		if len(report.Data) != 1 || report.Data["/v"] != h.pin.ID.String() || report.History != snapshotHistory.String() {
+			h.t.Errorf("%v: report %+v, want the data %s at /v, and the history %s", method, report, h.pin.ID, snapshotHistory)
 		}
 	}
 }

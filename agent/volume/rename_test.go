@@ -97,10 +97,11 @@ func TestARenameToTheSameNameOnlyMarksTheData(t *testing.T) {
 	req.Name, req.Origin = "restored", testOrigin("a")
 	for _, prepare := range []bool{true, false, false} {
 		req.Prepare = prepare
+		before := described(t, m, "restored").GetCopy()
 		if resp, err := m.Rename(t.Context(), req); err != nil || resp.GetKept() {
 			t.Fatalf("got %v, %v; want no kept data", resp, err)
 		}
-		if v := described(t, m, "restored"); bytes.Equal(v.GetCopy(), req.GetId()) == prepare || (v.GetOrigin() == nil) != prepare {
+		if v := described(t, m, "restored"); bytes.Equal(v.GetCopy(), before) != prepare || (v.GetOrigin() == nil) != prepare {
 			t.Errorf("prepare %t: got %v, want the mark and the origin only after the real request", prepare, v)
 		}
 	}

@@ -113,7 +113,11 @@ func TestNewHistoryNeedsProofAndKeepsContainersForOneLease(t *testing.T) {
 			t.Errorf("an increment of another history: %v, want %v", err, ErrHistory)
 		}
 		other.Complete, other.Index = true, 95
+		earlier := f.spec(a, &assigned{})
 		f.apply(other)
+		if got := earlier.History(); got != f.history {
+			t.Errorf("the runtime gets the history %s for an earlier task, want the new history %s", got, f.history)
+		}
 		f.wantLast("of the new history", b, taskstate.Running)
 		time.Sleep(lease / 2)
 		synctest.Wait()

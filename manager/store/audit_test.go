@@ -104,6 +104,10 @@ func TestAuditRecordsDescribeTheChange(t *testing.T) {
 		k.Id, k.History = num(500).Bytes(), num(501).Bytes()
 		return &logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: k}}
 	}
+	volume := func(x uint64, v *modelv1.Volume) *logv1.Operation {
+		v.Id, v.Name, v.Node = num(x).Bytes(), "db", node1.Bytes()
+		return &logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}}
+	}
 	cert := func(n byte) *modelv1.Certificate {
 		return &modelv1.Certificate{Serial: []byte{0xab, n}, Generation: uint64(n)}
 	}
@@ -125,6 +129,8 @@ func TestAuditRecordsDescribeTheChange(t *testing.T) {
 		{opDelete(KindUser, num(41).Bytes()), "removed"},
 		{opToken(num(42), "x", 2), "made, for a worker"},
 		{opToken(num(42), "x", 2, node1), "used 1 of 2 times"},
+		{volume(43, &modelv1.Volume{Origin: &modelv1.VolumeOrigin{Backup: "0123456789ab"}}), "made, pinned to node " + node1.String() + ", has data from backup 01234567"},
+		{volume(43, &modelv1.Volume{Replacement: &modelv1.VolumeReplacement{Source: "old", Chosen: true}}), "chosen as copy " + node1.String() + "/old"},
 		{opMember(77, node1), "made, learner"},
 		{cluster(&modelv1.Cluster{Spec: &modelv1.ClusterSpec{Autolock: true, NoStandingTokens: true}, UnlockKey: []byte("hunter2"), UnlockNumber: 1}), "autolock on, standing tokens off, unlock key 1"},
 		{cluster(&modelv1.Cluster{Spec: &modelv1.ClusterSpec{}, UnlockNumber: 2, WorkerToken: []byte("hunter2"), ManagerToken: []byte("hunter3"), Root: &modelv1.RootCA{Key: []byte("hunter4")}}),

@@ -81,7 +81,7 @@ func TestATeamChoosesOnlyAmongItsOwnCopies(t *testing.T) {
 			w.Errorf("the refusal names a service outside of the team: %v", err)
 		}
 		w.must(nil, use(shop, "shop_db", "shop_idle", "dev02"))
-		w.must(nil, use(shop, "shop_data", "shop_data", "dev02"))
+		w.WantRefusal(use(shop, "shop_data", "shop_data", "dev02"), errdefs.IsFailedPrecondition, "shop_web", "")
 	})
 }
 
