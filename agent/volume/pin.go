@@ -41,12 +41,13 @@ func (m *Manager) missing(name, fault string) error {
 	return taskstate.Reject(fmt.Errorf("its data is missing on this node: %s; mount its disk or put the files back, or give up the data: ctl volume unpin %s", fault, name))
 }
 
-// pin writes the id of a pinned volume beside its data. It creates the volume if it does not exist.
+// pin writes the id of a pinned volume beside its data. It creates the volume if it does not exist. The origin of earlier data
+// does not apply to the new id.
 func (m *Manager) pin(name string, r *record, x id.ID) error {
 	if err := m.checkPinned(); err != nil {
 		return err
 	}
-	r.ID, r.dataState = x.String(), dataState{}
+	r.ID, r.Origin, r.dataState = x.String(), origin{}, dataState{}
 	defer wait.Notify(m.changed)
 	return m.create(name, *r)
 }

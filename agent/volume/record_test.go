@@ -1,11 +1,13 @@
 package volume
 
 import (
+	"os"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -56,5 +58,20 @@ func TestAMoveCarriesTheOrigin(t *testing.T) {
 		if got := described(t, move.to.volumes, "db").GetOrigin(); !proto.Equal(got, origin) {
 			t.Errorf("the copy has the origin %v, want %v", got, origin)
 		}
+	}
+}
+
+func TestAVolumeThatStartsEmptyAfterALossHasNoOrigin(t *testing.T) {
+	t.Parallel()
+	m, req := toRename(t)
+	req.Origin = testOrigin("a")
+	_, err := m.Rename(t.Context(), req)
+	must(t, err)
+	must(t, os.RemoveAll(m.path("db", dataDir)))
+	next := id.New()
+	_, err = m.Create(t.Context(), &dispatchv1.CreateVolumeRequest{Name: "db", Id: next.Bytes()})
+	must(t, err)
+	if v := described(t, m, "db"); id.ID(v.GetId()) != next || v.GetOrigin() != nil {
+		t.Errorf("got %v, want the new id and no origin", v)
 	}
 }

@@ -142,7 +142,9 @@ func TestADrillDoesNotChangeWhichBackupsOfProductionStay(t *testing.T) {
 }
 
 func TestOnlyTheNameOfADownloadIsOne(t *testing.T) {
-	for name, want := range map[string]bool{"db_restore-5e1f0a9c77aa": true, "db": false, "db_restore-1": false, "db_restore-5e1f0a9c77aa-old": false} {
+	for name, want := range map[string]bool{
+		"db_restore-5e1f0a9c77aa": true, "db_restore-drab1xu51386": true, "db": false, "db_restore-1": false, "db_restore-5e1f0a9c77aa-old": false,
+	} {
 		if IsDownload(name) != want {
 			t.Errorf("%s: want %t", name, want)
 		}

@@ -3,10 +3,10 @@ package backupspec
 import "regexp"
 
 // DownloadInfix follows the name of a repository in that of the job of a restore, and the name of a volume in that of its download.
-// Hexadecimal digits end both names.
+// Hexadecimal digits end both names. Version 0.3.0 used all letters there.
 const DownloadInfix = "_restore-"
 
-var downloadSuffix = regexp.MustCompile(DownloadInfix + `[0-9a-f]{12,}$`)
+var downloadSuffix = regexp.MustCompile(DownloadInfix + `[0-9a-z]{12,}$`)
 
 // IsDownload reports whether a volume has the name of a download. Only the restore knows whether such a volume is complete.
 func IsDownload(volume string) bool { return downloadSuffix.MatchString(volume) }

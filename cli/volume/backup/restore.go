@@ -158,7 +158,7 @@ func (r *restore) comparisonFailed(err error, accepted bool) error {
 // checkContent refuses to replace a volume by files that are not its own. version is that of the task which has listed the backup.
 func (r *restore) checkContent(version int, accepted bool) error {
 	if version == 0 {
-		r.api.Streams().Warn("node " + formatter.NodeName(r.node) + " has an older version, which cannot tell whether the backup has the right files; check them after the restore")
+		r.api.Streams().Warn("node " + formatter.NodeName(r.node) + " has an older version, which cannot tell whether the backup has the right files, or comes from a drill; check the data after the restore")
 	}
 	mismatched := mismatchedOf(r.backup, r.volumes)
 	if len(mismatched) == 0 {

@@ -54,6 +54,19 @@ func TestTheOriginFollowsItsDataThroughChoicesAndPins(t *testing.T) {
 	})
 }
 
+func TestAnEarlierRestoreOfTheSameBackupDoesNotCountForALaterOne(t *testing.T) {
+	t.Parallel()
+	inUseWorld(t, func(w *restoreWorld) {
+		origin, first := from(w.origin("a", time.Hour)), newRequestID()
+		for range 2 {
+			w.mustReplace(origin, func(r *replaceRequest) { r.RequestId = first })
+		}
+		if _, err := w.replace(origin); !errdefs.IsNotFound(err) {
+			w.Errorf("a second restore, whose download was removed: got %v, want that the download is not found", err)
+		}
+	})
+}
+
 func TestTheOriginIsShownIfTheNodeLacksItOrIsSilent(t *testing.T) {
 	t.Parallel()
 	inUseWorld(t, func(w *restoreWorld) {

@@ -49,7 +49,7 @@ type replacement struct {
 	// isChoice is true for UseVolume, whose only source need not be pinned. chosen is that source, or nil if the node lacks it.
 	isChoice bool
 	chosen   *modelv1.NodeVolume
-	// isAnswered is true if an earlier attempt of a choice has written its entry.
+	// isAnswered is true if an earlier attempt of the request has written its entry.
 	isAnswered bool
 }
 
@@ -62,7 +62,11 @@ func (s *Server) ReplaceVolumes(ctx context.Context, msg *controlv1.ReplaceVolum
 	if msg.GetOrigin() != nil && volumespec.ValidOrigin(msg.GetOrigin()) == nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: want 64 hexadecimal digits as the id of the backup")
 	}
-	r := &replacement{Server: s, wording: ofRestore, msg: msg, called: msg}
+	isAnswered, err := request.IsAnswered(ctx, snap, msg)
+	if err != nil {
+		return nil, err
+	}
+	r := &replacement{Server: s, wording: ofRestore, msg: msg, called: msg, isAnswered: isAnswered}
 	if err := r.resolve(ctx, snap); err != nil {
 		return nil, err
 	}
@@ -94,10 +98,11 @@ func (r *replacement) run(ctx context.Context) (kept []string, err error) {
 	return r.finish(ctx)
 }
 
-// isRecorded reports whether an earlier request has given the name to its source.
+// isRecorded reports whether an earlier request has given the name to its source. The name of the source does not prove that, because
+// other data can have had that name. Only version 0.3.0, which sends no origin, gives each download a random name.
 func (r *replacement) isRecorded(snap *store.Snapshot, name string) bool {
 	v := snap.VolumeByName(name)
-	if r.isChoice { // another copy can have had the name of the source
+	if r.isChoice || r.msg.GetOrigin() != nil {
 		return r.isAnswered || r.isResult(v) && store.AwaitsRename(v)
 	}
 	return r.isResult(v) && snap.VolumeByName(v.GetReplacement().GetSource()) == nil
