@@ -38,11 +38,14 @@ func (p *planner) selectCanaries() {
 }
 
 // canaryRank orders the slots, highest first: those that have left the current revision, those that have tried to, and those
-// that can begin at once. Newer revisions come first, because an earlier update can have left slots behind.
+// that can begin at once, of which the withdrawn ones interrupt nothing. Newer revisions come first, because an earlier update can have left slots behind.
 func (p *planner) canaryRank(s *plannedSlot) [3]uint64 {
 	rank := [3]uint64{p.otherRevision(s.Incumbent, s.Successor), p.otherRevision(s.Attempt)}
 	if s.Incumbent == nil || p.serves(s.Incumbent) || s.interrupted() {
 		rank[2] = 1
+	}
+	if s.Incumbent.Withdrawn() && p.observes(s.Incumbent) {
+		rank[2] = 2
 	}
 	return rank
 }

@@ -80,7 +80,7 @@ func (p *planner) drainProgress(s *plannedSlot) progress {
 			return inProgress
 		}
 		return done
-	case s.Successor.Placed():
+	case s.Successor.Placed() && !s.Successor.Withdrawn():
 		return inProgress
 	case s.Successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
 		s.Attempt.EndedByItself() && !p.reached(s.Attempt.ObservedAt+drainRetryPause):
