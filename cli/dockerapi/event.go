@@ -147,5 +147,7 @@ func (f filters) matchEvent(e events.Message) bool {
 			return false
 		}
 	}
-	return f.has("type", string(e.Type)) && f.has("event", string(e.Action)) && f.has("scope", e.Scope) && f.hasLabels("label", e.Actor.Attributes)
+	action, _, _ := strings.Cut(string(e.Action), ":") // as in Docker, "health_status" matches "health_status: healthy"
+	hasAction := f.has("event", string(e.Action)) || f.has("event", action)
+	return f.has("type", string(e.Type)) && hasAction && f.has("scope", e.Scope) && f.hasLabels("label", e.Actor.Attributes)
 }

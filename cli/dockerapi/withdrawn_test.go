@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/containerspec"
@@ -33,5 +34,14 @@ func TestProxiesSeeAWithdrawnTaskAsStartingAndItsContainerAsUnhealthy(t *testing
 	state, health := dockerTaskStatus(&controlv1.TaskView{Task: task}).State, healthOf(task, serviceWithProbe())
 	if state != swarm.TaskStateStarting || health != container.Unhealthy {
 		t.Errorf("the task is %s and its container %s, want starting and unhealthy", state, health)
+	}
+}
+
+func TestTheFilterHealthStatusMatchesBothChangesOfHealth(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{"health_status": true, "health_status: healthy": true, "health_status: unhealthy": false, "health": false} {
+		if got := (filters{"event": {value}}).matchEvent(events.Message{Action: events.ActionHealthStatusHealthy}); got != want {
+			t.Errorf("event=%s: got %t, want %t", value, got, want)
+		}
 	}
 }
