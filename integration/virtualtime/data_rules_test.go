@@ -33,12 +33,12 @@ func (d *dataHistory) pinned(s *dataSwarm) map[string]*controlv1.VolumeView {
 	return found
 }
 
-// inUse returns the places that "ctl volume ls" shows as in use and without a fault, by name.
+// inUse returns the places that "ctl volume ls" shows as in use and with their data, by name.
 func (d *dataHistory) inUse(s *dataSwarm) map[string]place {
 	found := map[string]place{}
 	for name, v := range d.pinned(s) {
 		i := slices.IndexFunc(s.hosts, func(h *host) bool { return isNode(h, v.GetNode()) })
-		if i >= 0 && v.GetFault() == "" && slices.Contains(databaseVolumes, name) {
+		if i >= 0 && (v.GetFault() == "" || isOpenChoice(v)) && slices.Contains(databaseVolumes, name) {
 			found[name] = place{s.hosts[i], name}
 		}
 	}
@@ -56,7 +56,7 @@ func (d *dataHistory) checkChosen(s *dataSwarm, name string, got rows, what stri
 func (d *dataHistory) checkSwarm(s *dataSwarm) {
 	inUse := d.inUse(s)
 	if h := inUse["db"].host; h != nil && h == inUse["wal"].host && s.isWanted() {
-		for began := time.Now(); len(d.runningOn(h)) == 0 && !s.awaitsChoice(); time.Sleep(time.Second) {
+		for began := time.Now(); len(d.runningOn(h)) == 0 && !d.showsChoice(s); time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
 				s.manager.logState("db")
 				d.fail("the database does not start on %s, which has both volumes", h.name)
@@ -82,11 +82,13 @@ func (d *dataHistory) checkSwarm(s *dataSwarm) {
 	}
 }
 
-// awaitsChoice reports whether a restored swarm has found several copies, and asks the operator.
-func (s *dataSwarm) awaitsChoice() bool {
-	return len(s.manager.tasks("db", func(t *taskView) bool {
-		return t.GetTask().GetDesired() == running && strings.Contains(t.GetTask().GetReason(), "choose the node with")
-	})) > 0
+// showsChoice reports whether "ctl volume ls" shows that a restored swarm has found several copies.
+func (d *dataHistory) showsChoice(s *dataSwarm) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(d.pinned(s))), isOpenChoice)
+}
+
+func isOpenChoice(v *controlv1.VolumeView) bool {
+	return strings.Contains(v.GetFault(), "choose a copy")
 }
 
 func isSameDir(dir *os.Root, path string) bool {

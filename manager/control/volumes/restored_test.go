@@ -1,6 +1,8 @@
 package volumes_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -127,9 +130,24 @@ func TestAfterARestoreAnOperatorChoosesBetweenTheOldPinAndANewOne(t *testing.T) 
 		w.rejoin(num(90), 2)
 		w.Create(pinnedService("db", "data"))
 		w.wantPlaces("pending")
+		showsChoice := func() bool {
+			resp, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return slices.ContainsFunc(resp.GetVolumes(), func(v *controlv1.VolumeView) bool {
+				return v.GetPinned() && strings.Contains(v.GetFault(), "choose a copy")
+			})
+		}
+		if !showsChoice() {
+			t.Error("the list shows the volume as in use, want the open choice")
+		}
 		if err := w.createPin("dev02"); err != nil {
 			t.Fatal(err)
 		}
 		w.wantPlaces("dev02*")
+		if showsChoice() {
+			t.Error("the list still shows the choice")
+		}
 	})
 }
