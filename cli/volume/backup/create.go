@@ -197,7 +197,7 @@ func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, 
 		case !v.GetPinned():
 			return nil, nil, refuse("pin it with: ctl volume create --opt pin=true "+name, "volume %s is not pinned, so its tasks can leave the data", name)
 		case v.GetFault() != "":
-			return nil, nil, refuse("try again when its node has the data", "volume %s: %s", name, v.GetFault())
+			return nil, nil, refuse(`try again when "ctl volume ls" no longer shows this fault`, "volume %s: %s", name, v.GetFault())
 		case first == nil:
 			first = v
 		case !bytes.Equal(first.GetNode(), v.GetNode()):

@@ -84,6 +84,11 @@ func wronglySavedVolumes(snap *store.Snapshot) (found weaknesses) {
 
 func overdueVolumeBackups(snap *store.Snapshot) weaknesses {
 	found, backups := wronglySavedVolumes(snap), volumes.Backups(snap)
+	for name, b := range volumes.Bypassed(snap) {
+		if backups[name] != nil {
+			found = append(found, weakness(name, b.String()+", which job "+backups[name].GetJob()+" saves", command("ctl explain", []string{b.Service})...)...)
+		}
+	}
 	for _, w := range found {
 		delete(backups, w.GetObject())
 	}

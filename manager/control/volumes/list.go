@@ -11,7 +11,6 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -73,20 +72,9 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 	addUsers(snap, resp.GetVolumes()...)
 	addNamingServices(snap, resp.GetVolumes()...)
 	addBackups(snap, resp.GetVolumes()...)
-	addOpenChoices(snap, resp.GetVolumes()...)
+	addNotInUse(snap, resp.GetVolumes()...)
 	resp.Warnings = inOrderOf(nodes, silent)
 	return resp, nil
-}
-
-// addOpenChoices gives a pinned volume a fault if a restored swarm has found data for it on another node too. New tasks then wait.
-func addOpenChoices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
-	isMember := func(node []byte) bool { return snap.Node(idOf(node)) != nil }
-	for _, view := range views {
-		name := view.GetVolume().GetName()
-		if view.GetPinned() && view.GetFault() == "" && slices.ContainsFunc(snap.VolumeByName(name).GetAlsoOn(), isMember) {
-			view.Fault = "another node also has data; choose a copy with: " + phrase.PinCommand(name)
-		}
-	}
 }
 
 // volumesOf asks nodes for their volumes, and adds their users. It returns a warning for each node that has not answered.

@@ -320,7 +320,7 @@ func refuseSeveralCopies(snap *store.Snapshot, name string, copies []*controlv1.
 	}
 	slices.Sort(nodes)
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
-		"choose the node with: "+phrase.PinCommand(name))
+		"choose the node with: "+phrase.PinCommand(name)+"; then repeat this command")
 }
 
 // pinToData pins the volumes in found to their nodes, and returns the new records. Data that was pinned before keeps its id.

@@ -182,7 +182,7 @@ func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest)
 	}
 	addNamingServices(snap, v)
 	addBackups(snap, v)
-	addOpenChoices(snap, v)
+	addNotInUse(snap, v)
 	return &controlv1.GetVolumeResponse{Volume: v}, nil
 }
 
