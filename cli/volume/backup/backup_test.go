@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -226,5 +227,19 @@ func TestOtherFilesReplaceAVolumeOnlyOnRequest(t *testing.T) {
 		if (err != nil) != tt.isRefused || !strings.Contains(out.String(), tt.warning) || (out.Len() == 0) != (tt.warning == "") {
 			t.Errorf("%s: got %q, %v; want the warning %q, refused: %v", name, &out, err, tt.warning, tt.isRefused)
 		}
+	}
+}
+
+func TestAListingNamesTheSwarmsOnlyIfThereAreSeveral(t *testing.T) {
+	t.Parallel()
+	backups := []backupspec.Backup{
+		{ID: "old"}, {ID: "before", History: "first", Data: backupspec.Data{"db": "p"}}, {ID: "forced", History: "second", Data: backupspec.Data{"db": "p"}},
+	}
+	if got := swarmsOf(backups); len(got) > 0 {
+		t.Errorf("got %v, want no names for one swarm", got)
+	}
+	backups = append(backups, backupspec.Backup{ID: "drill", History: "third", Data: backupspec.Data{"db": "d"}})
+	if got, want := swarmsOf(backups), (map[string]string{"old": "second", "before": "second", "forced": "second", "drill": "third"}); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -21,11 +22,11 @@ import (
 var table = formatter.Table{
 	Columns: []formatter.Column{
 		{Field: "ID", Header: "ID"}, {Field: "Time", Header: "TIME"}, {Field: "Age", Header: "AGE"}, {Field: "Size", Header: "SIZE"}, {Field: "Volumes", Header: "VOLUMES"},
-		{Field: "Data", Header: "DATA"}, {Field: "InUse", Header: "IN USE"},
+		{Field: "Data", Header: "DATA"}, {Field: "InUse", Header: "IN USE"}, {Field: "Swarm", Header: "SWARM"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.ID}}"}, {Text: "{{.Time}}"}, {Text: "{{.Age}}", DropOrder: 2}, {Text: "{{.Size}}"}, {Text: "{{.Volumes}}", DropOrder: 1},
-		{Text: "{{.Data}}", OnlyWith: "Data"}, {Text: "{{.InUse}}", OnlyWith: "InUse"},
+		{Text: "{{.Data}}", OnlyWith: "Data"}, {Text: "{{.InUse}}", OnlyWith: "InUse"}, {Text: "{{.Swarm}}", OnlyWith: "Swarm"},
 	},
 	Quiet: "ID",
 }
@@ -59,6 +60,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 			}
 			var rows []formatter.Row
 			var mismatched []string
+			swarms := swarmsOf(found.Backups)
 			for _, b := range withVolumes(found.Backups, c.Args().Slice()) {
 				if len(mismatchedOf(b, c.Args().Slice())) > 0 {
 					mismatched = append(mismatched, shortID(b))
@@ -66,6 +68,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				rows = append(rows, formatter.Row{
 					"ID": shortID(b), "Time": b.Time.UTC().Format(time.RFC3339), "Age": formatter.FormatDuration(s.Now().Sub(b.Time)),
 					"Size": formatter.Bytes(b.Size), "Volumes": strings.Join(b.Volumes, ","), "Data": dataOf(b, c.Args().Slice()), "InUse": inUseText(b, inUse),
+					"Swarm": swarms[b.ID],
 				})
 			}
 			if n := len(mismatched); n > 0 {
@@ -129,4 +132,23 @@ func shortID(b backupspec.Backup) string { return volumespec.ShortBackupID(b.ID)
 
 func (r *repository) timeOf(b backupspec.Backup) string {
 	return fmt.Sprintf("%s (%s)", b.Time.UTC().Format(time.RFC3339), formatter.Ago(b.Time.UnixNano(), r.api.Streams().Now().UnixNano()))
+}
+
+// swarmsOf returns a short name for the swarm of each backup, by the id of the backup. It is empty if one swarm has made all backups.
+func swarmsOf(backups []backupspec.Backup) map[string]string {
+	groups := backupspec.BySwarm(backups)
+	if len(groups) < 2 {
+		return nil
+	}
+	names := map[string]string{}
+	for _, group := range groups {
+		var history string
+		for _, b := range group {
+			history = cmp.Or(b.History, history)
+		}
+		for _, b := range group {
+			names[b.ID] = formatter.Short(history)
+		}
+	}
+	return names
 }
