@@ -2701,7 +2701,9 @@ type UpdateNodeRequest struct {
 	ReplaceWitness bool `protobuf:"varint,11,opt,name=replace_witness,json=replaceWitness,proto3" json:"replace_witness,omitempty"`
 	// Time for which running tasks that must leave the node wait for their successors, in nanoseconds. Negative: for ever.
 	// Absent: ClusterSpec.drain_deadline. Below feature level 4, the tasks stop at once.
-	Deadline      *int64 `protobuf:"varint,12,opt,name=deadline,proto3,oneof" json:"deadline,omitempty"`
+	Deadline *int64 `protobuf:"varint,12,opt,name=deadline,proto3,oneof" json:"deadline,omitempty"`
+	// The tasks leave the node even if that takes a service below its min_available. Otherwise such a request is refused.
+	Force         bool `protobuf:"varint,13,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2820,15 +2822,24 @@ func (x *UpdateNodeRequest) GetDeadline() int64 {
 	return 0
 }
 
+func (x *UpdateNodeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type UpdateNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  *NodeView              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Warnings for the operator, one sentence each.
 	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The node already had the role.
-	Unchanged     bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unchanged bool `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	// The min_available of a service can keep a task on the node after the deadline.
+	DeadlineIsSoft bool `protobuf:"varint,4,opt,name=deadline_is_soft,json=deadlineIsSoft,proto3" json:"deadline_is_soft,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateNodeResponse) Reset() {
@@ -2882,10 +2893,19 @@ func (x *UpdateNodeResponse) GetUnchanged() bool {
 	return false
 }
 
+func (x *UpdateNodeResponse) GetDeadlineIsSoft() bool {
+	if x != nil {
+		return x.DeadlineIsSoft
+	}
+	return false
+}
+
 type PreviewNodeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
-	Availability  v1.Availability        `protobuf:"varint,2,opt,name=availability,proto3,enum=skep.model.v1.Availability" json:"availability,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Ref          string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	Availability v1.Availability        `protobuf:"varint,2,opt,name=availability,proto3,enum=skep.model.v1.Availability" json:"availability,omitempty"`
+	// As in UpdateNodeRequest. A drain with the deadline 0 stops the tasks as a reboot does.
+	Deadline      *int64 `protobuf:"varint,3,opt,name=deadline,proto3,oneof" json:"deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2934,9 +2954,21 @@ func (x *PreviewNodeRequest) GetAvailability() v1.Availability {
 	return v1.Availability(0)
 }
 
+func (x *PreviewNodeRequest) GetDeadline() int64 {
+	if x != nil && x.Deadline != nil {
+		return *x.Deadline
+	}
+	return 0
+}
+
 type PreviewNodeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Effects       []*Effect              `protobuf:"bytes,1,rep,name=effects,proto3" json:"effects,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Effects []*Effect              `protobuf:"bytes,1,rep,name=effects,proto3" json:"effects,omitempty"`
+	// One sentence for each service that would fall below its min_available. UpdateNode refuses the change without force. The
+	// effects are those of the forced change.
+	Refusals []string `protobuf:"bytes,2,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	// The same for the services of teams, which do not cause a refusal.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2974,6 +3006,20 @@ func (*PreviewNodeResponse) Descriptor() ([]byte, []int) {
 func (x *PreviewNodeResponse) GetEffects() []*Effect {
 	if x != nil {
 		return x.Effects
+	}
+	return nil
+}
+
+func (x *PreviewNodeResponse) GetRefusals() []string {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+func (x *PreviewNodeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -5865,7 +5911,9 @@ type TaskView struct {
 	// task on a lost node. Only ListTasks sets it. 0: the slot does not wait for a time.
 	NextAt int64 `protobuf:"varint,10,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
 	// The task has not ended, and its node is drained or does not satisfy its constraints. Only ListTasks sets it.
-	MustLeave     bool `protobuf:"varint,11,opt,name=must_leave,json=mustLeave,proto3" json:"must_leave,omitempty"`
+	MustLeave bool `protobuf:"varint,11,opt,name=must_leave,json=mustLeave,proto3" json:"must_leave,omitempty"`
+	// Why the min_available of the service keeps this task running, although the task must leave its node. Only ListTasks sets it.
+	Blocked       string `protobuf:"bytes,12,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5975,6 +6023,13 @@ func (x *TaskView) GetMustLeave() bool {
 		return x.MustLeave
 	}
 	return false
+}
+
+func (x *TaskView) GetBlocked() string {
+	if x != nil {
+		return x.Blocked
+	}
+	return ""
 }
 
 type ListTasksRequest struct {
@@ -9560,7 +9615,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"node_names\x18\x02 \x03(\v28.skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntryR\tnodeNames\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x05\n" +
 	"\x11UpdateNodeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9576,7 +9631,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\awitness\x18\n" +
 	" \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessH\x03R\awitness\x88\x01\x01\x12:\n" +
 	"\x0freplace_witness\x18\v \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessR\x0ereplaceWitness\x12)\n" +
-	"\bdeadline\x18\f \x01(\x03B\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01H\x04R\bdeadline\x88\x01\x01\x1a<\n" +
+	"\bdeadline\x18\f \x01(\x03B\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01H\x04R\bdeadline\x88\x01\x01\x12\x1e\n" +
+	"\x05force\x18\r \x01(\bB\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01R\x05force\x1a<\n" +
 	"\x0eLabelsAddEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\a\n" +
@@ -9585,16 +9641,21 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05_nameB\n" +
 	"\n" +
 	"\b_witnessB\v\n" +
-	"\t_deadline\"}\n" +
+	"\t_deadline\"\xa7\x01\n" +
 	"\x12UpdateNodeResponse\x12-\n" +
 	"\x04node\x18\x01 \x01(\v2\x19.skep.control.v1.NodeViewR\x04node\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"g\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12(\n" +
+	"\x10deadline_is_soft\x18\x04 \x01(\bR\x0edeadlineIsSoft\"\x9f\x01\n" +
 	"\x12PreviewNodeRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12?\n" +
-	"\favailability\x18\x02 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\"H\n" +
+	"\favailability\x18\x02 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\x12)\n" +
+	"\bdeadline\x18\x03 \x01(\x03B\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01H\x00R\bdeadline\x88\x01\x01B\v\n" +
+	"\t_deadline\"\x80\x01\n" +
 	"\x13PreviewNodeResponse\x121\n" +
-	"\aeffects\x18\x01 \x03(\v2\x17.skep.control.v1.EffectR\aeffects\"V\n" +
+	"\aeffects\x18\x01 \x03(\v2\x17.skep.control.v1.EffectR\aeffects\x12\x1a\n" +
+	"\brefusals\x18\x02 \x03(\tR\brefusals\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"V\n" +
 	"\x15PreviewServiceRequest\x12=\n" +
 	"\x06update\x18\x01 \x01(\v2%.skep.control.v1.UpdateServiceRequestR\x06update\"K\n" +
 	"\x16PreviewServiceResponse\x121\n" +
@@ -9792,7 +9853,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x04 \x01(\tB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
-	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\x94\x03\n" +
+	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xae\x03\n" +
 	"\bTaskView\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.skep.model.v1.TaskR\x04task\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1b\n" +
@@ -9807,7 +9868,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\anext_at\x18\n" +
 	" \x01(\x03R\x06nextAt\x12\x1d\n" +
 	"\n" +
-	"must_leave\x18\v \x01(\bR\tmustLeave\"\xc0\x01\n" +
+	"must_leave\x18\v \x01(\bR\tmustLeave\x12\x18\n" +
+	"\ablocked\x18\f \x01(\tR\ablocked\"\xc0\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
 	"\x04page\x18\n" +
@@ -11007,6 +11069,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_top_proto_init()
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[97].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[143].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),

@@ -3968,7 +3968,9 @@ type Node struct {
 	GoneAfter int64 `protobuf:"varint,32,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	// Log time until which a running task that must leave the node, because of a drain or a constraint, waits for its
 	// successor. The largest value means for ever. From feature level 4.
-	LeaveBy       int64 `protobuf:"varint,33,opt,name=leave_by,json=leaveBy,proto3" json:"leave_by,omitempty"`
+	LeaveBy int64 `protobuf:"varint,33,opt,name=leave_by,json=leaveBy,proto3" json:"leave_by,omitempty"`
+	// The tasks that must leave the node stop even if that takes their services below ServiceSpec.min_available. From feature level 6.
+	LeaveForced   bool `protobuf:"varint,34,opt,name=leave_forced,json=leaveForced,proto3" json:"leave_forced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4148,6 +4150,13 @@ func (x *Node) GetLeaveBy() int64 {
 		return x.LeaveBy
 	}
 	return 0
+}
+
+func (x *Node) GetLeaveForced() bool {
+	if x != nil {
+		return x.LeaveForced
+	}
+	return false
 }
 
 // RenewalWait is the request of a known node whose certificate has expired or was
@@ -6616,7 +6625,10 @@ type ServiceSpec struct {
 	Schedule *Schedule `protobuf:"bytes,12,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// At most one container of each slot runs at any time, also while nodes or managers are lost. It never
 	// changes.
-	Exclusive     bool `protobuf:"varint,30,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Exclusive bool `protobuf:"varint,30,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// Planned work does not stop an available task if fewer than this number would be left. Only for a replicated service.
+	// In an update, absent keeps the stored number, because older clients do not know the field, and 0 removes the number.
+	MinAvailable  *uint64 `protobuf:"varint,31,opt,name=min_available,json=minAvailable,proto3,oneof" json:"min_available,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6755,6 +6767,13 @@ func (x *ServiceSpec) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *ServiceSpec) GetMinAvailable() uint64 {
+	if x != nil && x.MinAvailable != nil {
+		return *x.MinAvailable
+	}
+	return 0
 }
 
 type isServiceSpec_Mode interface {
@@ -7142,7 +7161,9 @@ type UpdateStatus struct {
 	// Time at which a task of the target revision had first run for the monitoring time. From feature level 4.
 	ProvenAt int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
 	// Time since which the canaries have passed their monitoring, or 0. It stays while their promotion to all slots runs. From feature level 5.
-	WaitsSince    int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
+	WaitsSince int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
+	// Why ServiceSpec.min_available keeps the update from stopping the next task. Empty: it does not. From feature level 6.
+	Blocked       string `protobuf:"bytes,7,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7217,6 +7238,13 @@ func (x *UpdateStatus) GetWaitsSince() int64 {
 		return x.WaitsSince
 	}
 	return 0
+}
+
+func (x *UpdateStatus) GetBlocked() string {
+	if x != nil {
+		return x.Blocked
+	}
+	return ""
 }
 
 // Revision is one immutable task template of a service.
@@ -9504,7 +9532,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xc6\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xe9\x06\n" +
 	"\x04Node\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12+\n" +
@@ -9535,7 +9563,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"leaseEnded\x12\x1d\n" +
 	"\n" +
 	"gone_after\x18  \x01(\x03R\tgoneAfter\x12\x19\n" +
-	"\bleave_by\x18! \x01(\x03R\aleaveByJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
+	"\bleave_by\x18! \x01(\x03R\aleaveBy\x12!\n" +
+	"\fleave_forced\x18\" \x01(\bR\vleaveForcedJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
 	"\vRenewalWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -9806,7 +9835,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\fR\bpassword\x12%\n" +
 	"\x0eidentity_token\x18\x04 \x01(\fR\ridentityToken\x12%\n" +
-	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xad\x06\n" +
+	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\x8f\a\n" +
 	"\vServiceSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ServiceSpec.LabelsEntryR\x06labels\x12;\n" +
@@ -9824,11 +9853,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rendpoint_mode\x18\b \x01(\x0e2\x1b.skep.model.v1.EndpointModeB\x04\xa8\xbb\x18\x02R\fendpointMode\x128\n" +
 	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortB\x04\xa8\xbb\x18\x02R\x05ports\x129\n" +
 	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleB\x04\xa8\xbb\x18\x02R\bschedule\x12\"\n" +
-	"\texclusive\x18\x1e \x01(\bB\x04\xa8\xbb\x18\x02R\texclusive\x1a9\n" +
+	"\texclusive\x18\x1e \x01(\bB\x04\xa8\xbb\x18\x02R\texclusive\x12N\n" +
+	"\rmin_available\x18\x1f \x01(\x04B$\xa8\xbb\x18\x06\xba\xbb\x18\x1ca minimum of available tasksH\x01R\fminAvailable\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
-	"\x04modeJ\x04\b\r\x10\x1e\"\xb8\x01\n" +
+	"\x04modeB\x10\n" +
+	"\x0e_min_availableJ\x04\b\r\x10\x1e\"\xb8\x01\n" +
 	"\rPublishedPort\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\rR\tpublished\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\rR\x06target\x127\n" +
@@ -9853,7 +9884,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12!\n" +
 	"\fmax_attempts\x18\x03 \x01(\x04R\vmaxAttempts\x12\x16\n" +
 	"\x06window\x18\x04 \x01(\x03R\x06window\x12!\n" +
-	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xda\x01\n" +
+	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xf4\x01\n" +
 	"\fUpdateStatus\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.skep.model.v1.UpdateStateR\x05state\x12\x1d\n" +
 	"\n" +
@@ -9862,7 +9893,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1b\n" +
 	"\tproven_at\x18\x05 \x01(\x03R\bprovenAt\x12\x1f\n" +
 	"\vwaits_since\x18\x06 \x01(\x03R\n" +
-	"waitsSince\"\xf1\x01\n" +
+	"waitsSince\x12\x18\n" +
+	"\ablocked\x18\a \x01(\tR\ablocked\"\xf1\x01\n" +
 	"\bRevision\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
