@@ -26,9 +26,13 @@ func (p *planner) leaveReason(t *Task, n Node) string {
 	return ""
 }
 
-// lingers reports whether t, which must leave its node n, still runs there. It does so at most until the deadline. A task
+// lingers reports whether t, which must leave its node n, still runs there. evictOverdue decides about a task that the minimum of
+// its service protects.
+func (p *planner) lingers(t *Task, n Node) bool { return p.awaitsSuccessor(t, n) || p.protects(t) }
+
+// awaitsSuccessor reports whether t, which must leave its node n, can still wait there. It does so at most until the deadline. A task
 // that no other node can take stops when the others have left, and a task of a global service after those.
-func (p *planner) lingers(t *Task, n Node) bool {
+func (p *planner) awaitsSuccessor(t *Task, n Node) bool {
 	switch {
 	case t.Observed != taskstate.Running || n.LeaveBy <= p.now:
 		return false

@@ -52,6 +52,9 @@ func drawHistory(t *rapid.T) *history {
 	case 4:
 		global(s)
 	}
+	if replicas := s.Spec.GetReplicated().GetReplicas(); replicas > 1 {
+		minAvailable(rapid.Uint64Range(0, replicas-1).Draw(t, "minimum"))(s)
+	}
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
 		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, Remembers: true}}
 	h.Prospect = func(_ id.ID, revision uint64) Prospect {
@@ -103,7 +106,7 @@ func (h *history) plan() bool {
 		h.checkEvidence(r.Service)
 		h.Service = r.Service
 	}
-	drained, serving := 0, h.count(h.serves)
+	drained, serving, available := 0, h.count(h.serves), h.availableSlots()
 	for _, plan := range r.Slots {
 		h.checkRevision(plan)
 		for _, u := range plan.Updates {
@@ -118,6 +121,7 @@ func (h *history) plan() bool {
 			h.create(plan, r.Nodes[plan.Slot])
 		}
 	}
+	h.checkMinimum(r, available)
 	if drained > 0 && drained == serving && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 {
 		h.t.Fatalf("a drain stops the last task that serves: %s", show(r))
 	}
@@ -317,6 +321,10 @@ func (h *history) step() {
 		h.edit(func(s *modelv1.Service, now int64) { Resume(s, now) })
 	case 11:
 		node.Availability, node.LeaveBy = modelv1.Availability_AVAILABILITY_DRAIN, h.Now.Add(time.Minute).UnixNano()
+		if h.Service.GetSpec().GetMinAvailable() > 0 { // a short deadline passes during a history
+			node.LeaveBy = h.Now.Add(rapid.SampledFrom([]time.Duration{0, 5 * time.Second, time.Minute}).Draw(h.t, "deadline")).UnixNano()
+			node.Forced = rapid.IntRange(0, 3).Draw(h.t, "force") == 3
+		}
 	case 12:
 		node.Availability = modelv1.Availability_AVAILABILITY_ACTIVE
 	case 13:
@@ -354,6 +362,11 @@ func TestEachStepOfAHistoryKeepsTheInvariants(t *testing.T) {
 		h.revise(0)
 		h.settle()
 		want := int(h.Service.GetSpec().GetReplicated().GetReplicas())
+		if want > 0 && uint64(want) <= h.Service.GetSpec().GetMinAvailable() { // after scaling
+			h.checkBlock()
+			h.edit(func(s *modelv1.Service, _ int64) { minAvailable(uint64(want - 1))(s) })
+			h.settle()
+		}
 		if h.Service.GetSpec().GetGlobal() != nil {
 			want = len(h.Nodes)
 		}
@@ -373,8 +386,10 @@ func TestAnUpdateWhoseTasksNeverPassTheirCheckEnds(t *testing.T) {
 		}
 		h.revise(taskstate.Starting)
 		h.settle()
-		if r := rollout.Of(h.Service); r.InProgress || h.Service.GetCurrent() != 1 {
-			t.Errorf("got %v, want an update that is paused or rolled back", h.Service)
+		// An update that tolerates failures goes on until it has reached the minimum.
+		atMinimum := h.Service.GetUpdate().GetBlocked() != "" && uint64(len(h.availableSlots())) <= h.Service.GetSpec().GetMinAvailable()
+		if r := rollout.Of(h.Service); r.InProgress && !atMinimum || h.Service.GetCurrent() != 1 {
+			t.Errorf("got %v, want an update that is paused, rolled back or blocked", h.Service)
 		}
 	})
 }

@@ -31,6 +31,8 @@
 //     exclusive service is lost only when MayRun is false.
 //   - No slot gets a turn while as many slots of its queue as the parallelism are in progress, and no task stops for a
 //     held successor while as many slots are interrupted.
+//   - Only scaling and a forced drain take a service below its minimum of available tasks. A slot that waits for the minimum
+//     takes no turn from a slot that does not serve.
 //   - A new task has the target revision or that of its slot.
 //   - While an update has canaries, only so many slots leave the current revision, and the update does not complete.
 //   - Deleting ended tasks that the result does not list as Needed changes no plan.
@@ -138,6 +140,8 @@ type planner struct {
 	proven bool
 	// serving and interruptions count the slots that serve and that are interrupted, with the stops that the plan has so far.
 	serving, interruptions uint64
+	// uncounted is the number of serving slots that do not count towards the minimum of available tasks.
+	uncounted uint64
 	// recovering is true if a slot that planned work has not interrupted is between tasks, or has its task on a silent node.
 	recovering bool
 	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.

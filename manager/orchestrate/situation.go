@@ -47,6 +47,8 @@ type Situation struct {
 	SlotsHaveData bool
 	// OutlastsLoss is true if a running task stays while its node is Down. The mounts of a CSI driver can end with its task.
 	OutlastsLoss bool
+	// OfTeam is true if a team owns the service. The minimum of available tasks then yields as on a node that is Forced.
+	OfTeam bool
 	// BacksUp is true if the last run of the job mounts snapshots, so that its completion counts as a backup.
 	BacksUp bool
 	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.
@@ -87,6 +89,10 @@ type Node struct {
 	// LeaveBy is the log time until which a running task that must leave the node waits for its successor. The largest
 	// value means for ever.
 	LeaveBy int64
+	// Forced is true if the tasks that must leave the node do so even if that takes their service below its minimum of available tasks.
+	Forced bool
+	// ShutsDown is true if the host has announced that it stops its tasks.
+	ShutsDown bool
 }
 
 func (n Node) ready() bool   { return n.State == modelv1.NodeState_NODE_STATE_READY }

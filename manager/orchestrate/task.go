@@ -49,7 +49,7 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 		return slot.Evicted, fault + ": its successor starts when its container has surely ended"
 	case t.Unpinned:
 		return slot.Evicted, "its volume was unpinned before it started"
-	case t.Displaced:
+	case t.Displaced && !p.protects(t):
 		return slot.Evicted, "a task on another node needs its cluster volume"
 	}
 	why := p.leaveReason(t, n)

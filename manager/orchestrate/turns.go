@@ -21,11 +21,15 @@ const (
 // giveTurns ends the handovers that are not needed any more, and marks the slots that may begin one. The slots whose tasks
 // must leave their nodes have a queue of their own, so that a drain and an update never wait for each other's turns.
 func (p *planner) giveTurns() {
+	p.evictOverdue()
 	drains := false
 	for _, s := range p.wanted {
 		switch t := s.Incumbent; {
 		case p.serves(t):
 			p.serving++
+			if p.minimum() > 0 && !p.counts(t) {
+				p.uncounted++
+			}
 			if p.unproven(s) {
 				p.interruptions++
 			}
@@ -62,6 +66,7 @@ func (p *planner) giveTurns() {
 	} else if p.rollout.SpreadsTarget {
 		p.limitTurns(p.updatePace)
 	}
+	p.recordBlock()
 }
 
 // due reports whether planned work replaces the incumbent of s.
@@ -94,8 +99,11 @@ func (p *planner) unproven(s *plannedSlot) bool {
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
 // interruptions of a drain and an update together. The last serving task waits for a slot that recovers from a loss, and in
-// a drain for any other slot.
+// a drain for any other slot. The minimum of available tasks applies in addition.
 func (p *planner) mayInterrupt(s *plannedSlot) bool {
+	if !p.maySpare(s.Incumbent) {
+		return false
+	}
 	most := p.rollout.Policy.GetParallelism()
 	if most > 0 && (p.interruptions >= most || p.serving == 1 && p.recovering) {
 		return false
@@ -104,17 +112,22 @@ func (p *planner) mayInterrupt(s *plannedSlot) bool {
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
-// Slots on faulty nodes do not count for the others.
+// Slots on faulty nodes do not count for the others. Slots that wait for the minimum of available tasks go last and count only for
+// each other, because the repair of another slot can be what they wait for.
 func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
-	var queue []*plannedSlot
-	busy, heldUp := 0, 0
+	var queue, blockedQueue []*plannedSlot
+	busy, heldUp, blocked := 0, 0, 0
 	for _, s := range p.wanted {
 		if p.skipped(s) {
 			continue
 		}
 		switch now := progressOf(s); {
+		case now == waiting && p.awaitsMinimum(s):
+			blockedQueue = append(blockedQueue, s)
 		case now == waiting:
 			queue = append(queue, s)
+		case now == inProgress && s.Successor != nil && p.awaitsMinimum(s):
+			blocked++
 		case now == inProgress && s.onFaultyNode:
 			heldUp++
 		case now == inProgress:
@@ -122,20 +135,25 @@ func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
 		}
 	}
 	free := int(min(cmp.Or(p.rollout.Policy.GetParallelism(), 2*maxReplicas), 2*maxReplicas)) - busy
-	if free <= 0 {
-		return
-	}
-	slices.SortStableFunc(queue, func(a, b *plannedSlot) int { return cmp.Compare(a.turnOrder(), b.turnOrder()) })
-	for _, s := range queue {
-		if s.onFaultyNode {
-			free, heldUp = free-heldUp, 0
-		}
+	give := func(queue []*plannedSlot) {
 		if free <= 0 {
 			return
 		}
-		s.hasTurn = true
-		free--
+		slices.SortStableFunc(queue, func(a, b *plannedSlot) int { return cmp.Compare(a.turnOrder(), b.turnOrder()) })
+		for _, s := range queue {
+			if s.onFaultyNode {
+				free, heldUp = free-heldUp, 0
+			}
+			if free <= 0 {
+				return
+			}
+			s.hasTurn = true
+			free--
+		}
 	}
+	give(queue)
+	free -= blocked
+	give(blockedQueue)
 }
 
 // turnOrder returns the position of a slot in the queue; lower goes first.

@@ -93,6 +93,8 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 		return "its cluster volume would have to move"
 	case running < svc.GetSpec().GetReplicated().GetReplicas():
 		return "not all of its tasks run" // the update would wait for them
+	case running > 0 && running <= svc.GetSpec().GetMinAvailable():
+		return "it has no more tasks than its --min-available"
 	}
 	for t := range r.snap.TasksByService(service) {
 		if t.HoldsReplica() && (t.Held() || r.mustLeave(t)) {

@@ -26,6 +26,8 @@ type Preview struct {
 	refusals map[refusalKey]refusalList
 	// pastDeadlines is the result of nodesWithoutDeadlines.
 	pastDeadlines map[id.ID]orchestrate.Node
+	// blocked contains the results of Blocked, by service and task.
+	blocked map[id.ID]map[id.ID]string
 }
 
 // A refusalList contains the nodes that get no task. all is true if there is no other node for it.
@@ -47,7 +49,8 @@ func NewPreview(snap *store.Snapshot) *Preview {
 	snap = snap.Whole() // the tasks of all teams take room on the nodes
 	w := &watcher{now: snap.Now(), dirty: make(map[id.ID]struct{}), lastAddresses: make(map[id.ID]netip.Addr)}
 	w.reset(snap)
-	return &Preview{round: newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), refusals: make(map[refusalKey]refusalList)}
+	return &Preview{round: newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), refusals: make(map[refusalKey]refusalList),
+		blocked: make(map[id.ID]map[id.ID]string)}
 }
 
 // A Refusal is the reason why a node gets no task.
@@ -226,12 +229,12 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	return steps
 }
 
-// nodesWithoutDeadlines returns the nodes as if each LeaveBy had passed.
+// nodesWithoutDeadlines returns the nodes as if each LeaveBy had passed, and no minimum of available tasks kept a task there.
 func (p *Preview) nodesWithoutDeadlines() map[id.ID]orchestrate.Node {
 	if p.pastDeadlines == nil {
 		p.pastDeadlines = make(map[id.ID]orchestrate.Node, len(p.round.planNodes))
 		for node, n := range p.round.planNodes {
-			n.LeaveBy = 0
+			n.LeaveBy, n.Forced = 0, true
 			p.pastDeadlines[node] = n
 		}
 	}

@@ -71,6 +71,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
+		OfTeam:             sp.snap.TeamOfService(sp.id) != nil,
 		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
 		Prospect: func(task id.ID, number uint64) orchestrate.Prospect {
 			prospect := sp.prospect(sp.snap.Task(task), number)

@@ -95,7 +95,7 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 		name = f.place.ID.Short()
 	}
 	f.plan = orchestrate.Node{ID: f.place.ID, Name: name, State: f.place.State, Availability: f.place.Availability,
-		JoinedAt: n.GetMeta().GetCreatedAt()}
+		JoinedAt: n.GetMeta().GetCreatedAt(), Forced: n.GetLeaveForced(), ShutsDown: f.place.Stopping}
 	if !f.place.Stopping { // else its tasks do not serve much longer
 		f.plan.LeaveBy = n.GetLeaveBy()
 	}
