@@ -27,9 +27,9 @@ func CheckChange(old, spec *modelv1.ServiceSpec) error {
 	return nil
 }
 
-// Inherit gives a complete spec the wait modes and the chosen ports of old that it leaves open. old is nil for a new service. Its
-// updates monitor each new task, because a new version can be faulty. Its rollbacks only wait until a task runs, because they
-// must be quick and the old version has run before.
+// Inherit gives a complete spec the wait modes, the minimum of available tasks and the chosen ports of old that it leaves open.
+// old is nil for a new service. Its updates monitor each new task, because a new version can be faulty. Its rollbacks only wait
+// until a task runs, because they must be quick and the old version has run before.
 func Inherit(spec, old *modelv1.ServiceSpec) {
 	update, rollback := old.GetUpdate().GetWait(), old.GetRollback().GetWait()
 	if old == nil {
@@ -38,5 +38,6 @@ func Inherit(spec, old *modelv1.ServiceSpec) {
 	if spec.GetUpdate() != nil { // a job has none
 		spec.Update.Wait, spec.Rollback.Wait = cmp.Or(spec.GetUpdate().GetWait(), update), cmp.Or(spec.GetRollback().GetWait(), rollback)
 	}
+	inheritMinimum(spec, old)
 	portspec.KeepChosen(old.GetPorts(), spec.GetPorts())
 }

@@ -94,6 +94,7 @@ func (f *findings) spec(s *modelv1.ServiceSpec) *modelv1.ServiceSpec {
 		f.policies(s)
 	}
 	f.exclusive(s)
+	f.Check(s.GetMinAvailable() == 0 || s.GetReplicated() != nil, "min available: want mode replicated")
 	f.ports(s.GetPorts())
 	_, known := modelv1.EndpointMode_name[int32(s.GetEndpointMode())]
 	f.Check(known, "endpoint mode: want vip or dnsrr")

@@ -90,6 +90,7 @@ var admissionSteps = []struct {
 	{(*admission).claimName, newSettings},
 	{(*admission).checkAgainstOld, newSettings},
 	{(*admission).inherit, newSettings},
+	{(*admission).checkMinimum, newSettings},
 	{(*admission).chooseUserns, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
 	{(*admission).keepPortLimits, newSettings},

@@ -132,10 +132,12 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
 		warnings, unchanged, err = s.editNode(tx, x, msg)
 		before, changed = tx.Base(), proto.CloneOf(tx.Base().Node(x))
-		if err == nil {
-			changed.Spec = tx.Node(x).GetSpec()
-			warnings = append(warnings, floating.PortWarnings(tx.Base(), tx.Snapshot)...)
+		if err != nil {
+			return err
 		}
+		changed.Spec = tx.Node(x).GetSpec()
+		belowMinimum, err := checkMinimums(tx, x, msg)
+		warnings = slices.Concat(warnings, belowMinimum, floating.PortWarnings(tx.Base(), tx.Snapshot))
 		return err
 	})
 	if err != nil {
@@ -150,7 +152,7 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 	if n == nil {
 		return nil, lookup.NotFound("node", a.Object.String())
 	}
-	return &controlv1.UpdateNodeResponse{Node: s.nodeView(snap, n), Unchanged: unchanged, Warnings: warnings}, nil
+	return &controlv1.UpdateNodeResponse{Node: s.nodeView(snap, n), Unchanged: unchanged, Warnings: warnings, DeadlineIsSoft: hasSoftDeadline(snap, n)}, nil
 }
 
 func checkNodeUpdate(msg *controlv1.UpdateNodeRequest) error {
@@ -187,9 +189,9 @@ func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeReques
 		n.Spec = &modelv1.NodeSpec{Role: n.GetRole()}
 	}
 	editNodeSpec(n.Spec, msg)
-	n.LeaveBy = leaveBy(tx.Base(), n, msg)
+	n.LeaveBy, n.LeaveForced = leaveBy(tx.Base(), n, msg), leaveForced(tx.Base(), n, msg)
 	if proto.Equal(n.GetSpec(), old.GetSpec()) && !msg.GetRevoke() {
-		if n.GetLeaveBy() != old.GetLeaveBy() {
+		if n.GetLeaveBy() != old.GetLeaveBy() || n.GetLeaveForced() != old.GetLeaveForced() {
 			err = tx.PutNode(n)
 		}
 		return nil, msg.Role != nil || msg.Witness != nil, err

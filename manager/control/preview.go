@@ -40,7 +40,7 @@ func (s *Server) PreviewService(ctx context.Context, msg *controlv1.PreviewServi
 
 // PreviewNode returns what another availability of a node would do to tasks, by the end of any deadline.
 func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequest) (*controlv1.PreviewNodeResponse, error) {
-	update := &controlv1.UpdateNodeRequest{Ref: msg.GetRef(), Availability: msg.GetAvailability().Enum()}
+	update := &controlv1.UpdateNodeRequest{Ref: msg.GetRef(), Availability: msg.GetAvailability().Enum(), Deadline: msg.Deadline}
 	if err := checkNodeUpdate(update); err != nil {
 		return nil, err
 	}
@@ -49,19 +49,31 @@ func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequ
 	if err != nil {
 		return nil, err
 	}
-	after, err := snap.Try(func(tx *store.Tx) error {
-		_, _, err := s.editNode(tx, x, update)
+	var belowMinimum []shortfall
+	after, err := snap.Try(func(tx *store.Tx) (err error) {
+		if _, _, err = s.editNode(tx, x, update); err == nil {
+			belowMinimum, err = shortfalls(tx, x, update)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
+	}
+	resp := &controlv1.PreviewNodeResponse{}
+	for _, short := range belowMinimum {
+		if short.onlyWarns {
+			resp.Warnings = append(resp.Warnings, short.String())
+		} else {
+			resp.Refusals = append(resp.Refusals, short.String())
+		}
 	}
 	var services []id.ID
 	for svc := range after.Services() {
 		services = append(services, idOf(svc.GetId()))
 	}
 	onNode := func(step reconcile.Step) bool { return step.Node == x || step.Stopped != nil && step.Stopped.Node == x }
-	return &controlv1.PreviewNodeResponse{Effects: effectsOf(after, services, onNode)}, nil
+	resp.Effects = effectsOf(after, services, onNode)
+	return resp, nil
 }
 
 // An outcome is what becomes of a task. one and many follow the names of the tasks.

@@ -17,6 +17,7 @@ func publicNode(n *modelv1.Node) *modelv1.Node {
 		Description: n.GetDescription(), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
 		JoinedFrom: n.GetJoinedFrom(), EnrolmentKey: n.GetEnrolmentKey(), RoleReason: n.GetRoleReason(),
 		Revoked: n.GetRevoked(), RevokedAt: n.GetRevokedAt(), Number: n.GetNumber(), GoneAfter: n.GetGoneAfter(), LeaveBy: n.GetLeaveBy(),
+		LeaveForced: n.GetLeaveForced(),
 	}
 	if w := n.GetWait(); w != nil {
 		out.Wait = &modelv1.RenewalWait{Key: w.GetKey(), From: w.GetFrom(), AskedAt: w.GetAskedAt(), Reason: w.GetReason(), Verdict: w.GetVerdict()}

@@ -52,7 +52,9 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 			continue
 		}
 		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
-		v.MustLeave = evictions.MustLeave(t)
+		if v.MustLeave = evictions.MustLeave(t); v.GetMustLeave() && snap.Service(t.Service).GetSpec().GetMinAvailable() > 0 {
+			v.Blocked = preview().Blocked(t)
+		}
 		reasons.AddTo(v)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)

@@ -34,6 +34,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 		e.add(rankStopped, name+": it gets no tasks, because it is drained", "ctl node update --availability active "+ref, whoChanged(ref))
 	}
 	e.leavingTasks(n)
+	e.blockedTasks(e.snap.TasksByNode(x))
 	e.nodeStorage(n)
 	e.network(x, e.faults[x])
 	if reason := rootca.WaitsFor(e.snap.Cluster().GetRoot(), n); reason != "" {
@@ -82,6 +83,8 @@ func (e *explainer) leavingTasks(n *modelv1.Node) {
 		if n.GetLeaveBy() != math.MaxInt64 {
 			deadline = fmt.Sprintf("they wait for their successors until %s, for %v more", formatTime(n.GetLeaveBy()), time.Duration(left).Round(time.Second))
 		}
+	} else if slices.ContainsFunc(tasks, func(t *store.Task) bool { return e.preview.Blocked(t) != "" }) {
+		deadline = "the deadline has passed"
 	}
 	e.add(rankWaiting, fmt.Sprintf("%s: these tasks must leave it: %s", display.NodeName(n), display.TaskNames(e.snap, tasks)), command, deadline)
 }

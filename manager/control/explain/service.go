@@ -47,6 +47,8 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 		return
 	}
 	e.update(svc, tasks)
+	e.blockedUpdate(svc)
+	e.blockedTasks(e.snap.TasksByService(idOf(svc.GetId())))
 	e.job(svc)
 	e.awaitedVolume(svc, tasks)
 	e.unpinnedVolumes(svc)
