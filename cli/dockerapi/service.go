@@ -245,6 +245,9 @@ func dockerUpdateStatus(svc *modelv1.Service) *swarm.UpdateStatus {
 		return nil
 	}
 	out := &swarm.UpdateStatus{State: updateStates[u.GetState()], Message: u.GetMessage()}
+	if u.GetBlocked() != "" {
+		out.Message += "; " + u.GetBlocked()
+	}
 	if rollout.Of(svc).AwaitsPromotion {
 		out.State, out.Message = swarm.UpdateStatePaused, "the canaries wait for: ctl service promote "+svc.GetSpec().GetName()
 	}

@@ -14,6 +14,16 @@ func IsSuccessor(t *modelv1.Task) bool {
 	return t.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD || t.GetRole() == modelv1.TaskRole_TASK_ROLE_OVERLAPPING
 }
 
+// BlockedTasks returns a sentence for each task that the minimum of its service keeps on a node that the task must leave.
+func BlockedTasks(tasks []*controlv1.TaskView) (sentences []string) {
+	for _, v := range tasks {
+		if v.GetBlocked() != "" {
+			sentences = append(sentences, TaskName(v)+" keeps running, because "+v.GetBlocked())
+		}
+	}
+	return sentences
+}
+
 // SuccessorStep returns how far a successor is, to follow the name of its slot: "dev01 prepares its successor".
 func SuccessorStep(v *controlv1.TaskView) string {
 	t, node := v.GetTask(), cmp.Or(v.GetNodeName(), ShortID(v.GetTask().GetNode()))

@@ -47,6 +47,11 @@ func (j *job) restart(ctx context.Context, refs []string, reboot bool) error {
 	if err := j.checkStart(all, hosts); err != nil {
 		return err
 	}
+	if reboot {
+		if err := j.checkMinimums(ctx, hosts, 0); err != nil {
+			return err
+		}
+	}
 	end, err := j.connect(ctx, hosts)
 	defer end()
 	if err == nil {
@@ -61,6 +66,15 @@ func (j *job) restart(ctx context.Context, refs []string, reboot bool) error {
 			return err
 		}}
 		if reboot {
+			var warnings []string
+			err := j.one(ctx, h, step{name: "check the services", do: func(ctx context.Context) (err error) {
+				warnings, err = j.awaitMinimums(ctx, h)
+				return err
+			}})
+			if err != nil {
+				return err
+			}
+			j.s.Warnings(warnings)
 			act = step{name: "reboot", do: h.reboot}
 		}
 		if err := j.restartOne(ctx, h, act, comeback{session: true, boot: reboot}); err != nil {

@@ -105,7 +105,7 @@ func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node, purg
 			return err
 		}
 	}
-	return nil
+	return j.checkMinimums(ctx, hosts, j.deadline)
 }
 
 // checkVolumes returns an error if a node has pinned volumes: their tasks would stop and run nowhere else. With purge, it
@@ -247,7 +247,7 @@ func (j *job) drain(ctx context.Context, h *host, all []*host) error {
 			if len(tasks) == 0 {
 				return "", err
 			}
-			return strings.Join(slices.Concat([]string{"the node still has " + formatter.Count(uint64(len(tasks)), "task")}, h.stranded), "; "), nil
+			return strings.Join(slices.Concat([]string{"the node still has " + formatter.Count(uint64(len(tasks)), "task")}, formatter.BlockedTasks(tasks), h.stranded), "; "), nil
 		})
 	}
 	if err != nil {

@@ -26,11 +26,17 @@ type drain struct {
 	node *modelv1.Node // after the change
 	// deadline is that of the request, negative for never. limit is the time for the wait, and not shorter.
 	deadline, limit time.Duration
+	// soft is true if the minimum of a service can keep a task on the node after the deadline.
+	soft bool
 
 	// waitedFor has the ids of all tasks that had to leave.
 	waitedFor map[string]bool
 	// left are those that were still there at the last look.
 	left []*controlv1.TaskView
+	// allStopped is true if the managers had told all tasks to stop at the last look.
+	allStopped bool
+	// blocked has the ids of the tasks that the minimum of their service has kept running.
+	blocked map[string]bool
 	// late has those that the deadline has stopped, by id. The managers can have deleted them since.
 	late map[string]*controlv1.TaskView
 	// services has the ids of the replicated services that lose a task here. The value is true after a warning about a successor.
@@ -40,10 +46,12 @@ type drain struct {
 }
 
 // wait returns when the tasks have left. Scripts cut the power after it, so it succeeds only when the managers stop or have
-// stopped all of them. That is certain after the deadline, so then a stuck task or a lost manager only causes a warning.
+// stopped all of them. That is certain after the deadline, so then a stuck task or a lost manager only causes a warning. A soft
+// deadline does not give that certainty.
 func (d *drain) wait(ctx context.Context) error {
 	s := d.api.Streams()
 	d.waitedFor, d.late, d.services = map[string]bool{}, map[string]*controlv1.TaskView{}, map[string]bool{}
+	d.blocked = map[string]bool{}
 	unfinished := d.follow(ctx)
 	defer d.warnOfOutages(ctx)
 	if len(d.late) > 0 {
@@ -57,12 +65,26 @@ func (d *drain) wait(ctx context.Context) error {
 	case unfinished == "":
 	case ctx.Err() != nil:
 		return iostreams.WithHint(fmt.Errorf("interrupted while waiting for %s", unfinished), hint)
-	case d.deadline < 0:
+	case !d.deadlineStopsAll():
 		return iostreams.WithHint(fmt.Errorf("gave up after %v waiting for %s", d.limit, unfinished), hint)
 	default:
 		s.Warn("the deadline has passed and all tasks are being stopped, no longer waiting for " + unfinished)
 	}
 	return nil
+}
+
+// deadlineStopsAll reports whether it is certain that the managers stop all tasks by the deadline.
+func (d *drain) deadlineStopsAll() bool { return d.deadline >= 0 && (!d.soft || d.allStopped) }
+
+// newBlocks returns a warning for each task that the minimum of its service has begun to keep running.
+func (d *drain) newBlocks() []string {
+	var tasks []*controlv1.TaskView
+	for _, v := range d.left {
+		if x := string(v.GetTask().GetId()); v.GetBlocked() != "" && !d.blocked[x] {
+			d.blocked[x], tasks = true, append(tasks, v)
+		}
+	}
+	return formatter.BlockedTasks(tasks)
 }
 
 // follow shows the progress on a terminal. It returns "" when the tasks have left, or else what it has waited for.
@@ -80,14 +102,17 @@ func (d *drain) follow(ctx context.Context) (unfinished string) {
 			return ""
 		case err == nil:
 			unfinished = fmt.Sprintf("%s to leave node %s: %s", formatter.Count(uint64(len(d.left)), "task"), d.ref, taskNames(d.left))
+			if blocked := formatter.BlockedTasks(d.left); len(blocked) > 0 {
+				unfinished += "; " + blocked[0]
+			}
 		case ctx.Err() == nil:
 			unfinished = fmt.Sprintf("the tasks to leave node %s: %v", d.ref, err)
-			if d.deadline >= 0 && time.Since(began) >= d.deadline {
+			if d.deadlineStopsAll() && time.Since(began) >= d.deadline {
 				return unfinished
 			}
 		}
 		if time.Since(checked) >= successorPeriod {
-			for _, text := range d.newFailures(ctx) {
+			for _, text := range append(d.newFailures(ctx), d.newBlocks()...) {
 				screen.Draw(nil)
 				d.api.Streams().Warn(text)
 			}
@@ -108,7 +133,7 @@ func (d *drain) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.left, d.unconfirmed = nil, nil
+	d.left, d.unconfirmed, d.allStopped = nil, nil, true
 	for _, v := range tasks {
 		t := v.GetTask()
 		stopped := t.GetDesired() > taskstate.Running
@@ -120,8 +145,9 @@ func (d *drain) look(ctx context.Context) error {
 			d.unconfirmed = append(d.unconfirmed, v)
 		default:
 			d.left, d.waitedFor[string(t.GetId())] = append(d.left, v), true
+			d.allStopped = d.allStopped && stopped
 		}
-		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0
+		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0 && !d.blocked[string(t.GetId())]
 		if by := d.node.GetLeaveBy(); needsSuccessor && stopped && by != 0 && t.GetDesiredAt() >= by {
 			d.late[string(t.GetId())] = v
 		}

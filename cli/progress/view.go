@@ -109,6 +109,8 @@ type Report struct {
 	tasks string
 	// promotion is the result of promotionText.
 	promotion string
+	// blocked says why the minimum of available tasks keeps the update from going on, or is empty.
+	blocked string
 	// onlyCanaries reports that the counts leave out the other slots.
 	onlyCanaries bool
 	// job is nil for a service that is no job.
@@ -149,6 +151,9 @@ func (v *View) Report() Report {
 	state := svc.GetUpdate().GetState()
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
 	r.promotion, r.onlyCanaries = promotionText(svc), v.canaries() > 0
+	if v.goal.Update {
+		r.blocked = svc.GetUpdate().GetBlocked()
+	}
 	v.slots(&r)
 	r.Converged = r.Done >= r.Total && r.surplus == 0
 	if rollout.Of(svc).InProgress {
@@ -398,6 +403,9 @@ func (r Report) Frame() []Line {
 	lines[0].Text += r.surplusText()
 	r.Slots = r.Slots[:uint64(len(r.Slots))-r.surplus]
 	lines[0].Failing = r.failure != ""
+	if r.blocked != "" {
+		lines = append(lines, Line{Text: "waiting: " + r.blocked})
+	}
 	if r.Total > maxSlotLines || len(r.Slots) > maxSlotLines {
 		if r.failure != "" {
 			lines = append(lines, Line{Text: "last failure: " + formatter.Cut(r.failure, maxErrorWidth)})
@@ -462,6 +470,9 @@ func (r Report) missing(pulls bool) string {
 	}
 	if r.job != nil {
 		text = fmt.Sprintf("%d of %d tasks have completed", r.Done, r.Total)
+	}
+	if r.blocked != "" {
+		text += "; " + r.blocked
 	}
 	for _, s := range r.Slots {
 		switch {

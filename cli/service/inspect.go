@@ -36,6 +36,9 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 	if r := svc.GetSpec().GetReplicated(); r != nil {
 		d.Field(" Replicas", strconv.FormatUint(r.GetReplicas(), 10))
 	}
+	if n := svc.GetSpec().GetMinAvailable(); n > 0 {
+		d.Field(" Min Available", strconv.FormatUint(n, 10))
+	}
 	if svc.GetSpec().GetExclusive() {
 		d.Field("Exclusive", "true")
 	}
@@ -50,6 +53,7 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 			det.Field("Started", since(io, u.GetStartedAt()))
 			det.Field("Completed", since(io, u.GetCompletedAt()))
 			det.Field("Message", u.GetMessage())
+			det.Field("Blocked", u.GetBlocked())
 			if n := rollout.Of(svc).Canaries; n > 0 {
 				det.Field("Canaries", fmt.Sprint(n))
 				det.Field("Passed", since(io, u.GetWaitsSince()))

@@ -86,6 +86,7 @@ type serviceSpec struct {
 	EndpointSpec   endpointSpec
 	Schedule       *schedule `json:",omitempty"`
 	Exclusive      bool      `json:",omitempty"`
+	MinAvailable   uint64    `json:",omitempty"`
 }
 
 type serviceMode struct {
@@ -165,6 +166,8 @@ type updateStatus struct {
 	StartedAt   *time.Time `json:",omitempty"`
 	CompletedAt *time.Time `json:",omitempty"`
 	Message     string
+	// Blocked says why the minimum of available tasks keeps the update from going on.
+	Blocked string `json:",omitempty"`
 	// Canaries is the number of slots that the update changes before its promotion, for which it has waited since WaitsSince.
 	Canaries   uint64     `json:",omitempty"`
 	WaitsSince *time.Time `json:",omitempty"`
@@ -191,7 +194,7 @@ func newObject(v *controlv1.ServiceView) object {
 	}
 	if u := svc.GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
 		o.UpdateStatus = &updateStatus{State: updateState(u.GetState()), StartedAt: formatter.Time(u.GetStartedAt()),
-			CompletedAt: formatter.Time(u.GetCompletedAt()), Message: u.GetMessage(),
+			CompletedAt: formatter.Time(u.GetCompletedAt()), Message: u.GetMessage(), Blocked: u.GetBlocked(),
 			Canaries: rollout.Of(svc).Canaries}
 		if rollout.Of(svc).AwaitsPromotion {
 			o.UpdateStatus.WaitsSince = formatter.Time(u.GetWaitsSince())
@@ -210,6 +213,7 @@ func newSpec(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) serviceSpec {
 		EndpointSpec:   newEndpointSpec(s, t),
 		Schedule:       newSchedule(s.GetSchedule()),
 		Exclusive:      s.GetExclusive(),
+		MinAvailable:   s.GetMinAvailable(),
 	}
 	switch {
 	case s.GetGlobal() != nil:

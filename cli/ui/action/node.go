@@ -38,20 +38,38 @@ func availability(label, name, value string, to modelv1.Availability, effects fu
 				Command: "ctl node update --availability " + value + " " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(),
 			}
 			// Without an answer, as from an older manager, the effects are those that follow from the state.
-			if resp, err := api.PreviewNode(ctx, &controlv1.PreviewNodeRequest{Ref: formatter.ID(n.GetNode().GetId()), Availability: to}); err == nil {
-				p.Effects = append(previewed(resp.GetEffects()), p.Effects[len(p.Effects)-1])
+			req := &controlv1.PreviewNodeRequest{Ref: formatter.ID(n.GetNode().GetId()), Availability: to, Deadline: deadlineFor(to)}
+			if resp, err := api.PreviewNode(ctx, req); err == nil {
+				p.Effects = slices.Concat(minimumEffects(resp), previewed(resp.GetEffects()), p.Effects[len(p.Effects)-1:])
 			}
 			return p, nil
 		},
 		Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
-			req := &controlv1.UpdateNodeRequest{RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum()}
-			if to == modelv1.Availability_AVAILABILITY_DRAIN {
-				req.Deadline = new(int64(clusterspec.WaitingDrainDeadline))
-			}
+			req := &controlv1.UpdateNodeRequest{RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum(),
+				Deadline: deadlineFor(to)}
 			resp, err := api.UpdateNode(ctx, req)
 			return resp.GetWarnings(), err
 		},
 	}
+}
+
+// deadlineFor returns the deadline of a request for an availability, or nil.
+func deadlineFor(to modelv1.Availability) *int64 {
+	if to != modelv1.Availability_AVAILABILITY_DRAIN {
+		return nil
+	}
+	return new(int64(clusterspec.WaitingDrainDeadline))
+}
+
+// minimumEffects names the services that a drain would take below their minimum of available tasks.
+func minimumEffects(resp *controlv1.PreviewNodeResponse) (effects []Effect) {
+	for _, text := range resp.GetRefusals() {
+		effects = append(effects, Effect{Risk, "The managers will refuse this: " + text + ". Only the command with --force overrides that."})
+	}
+	for _, text := range resp.GetWarnings() {
+		effects = append(effects, Effect{Risk, "The drain ignores a minimum: " + text + "."})
+	}
+	return effects
 }
 
 func drainEffects(n *state.Node) (effects []Effect) {

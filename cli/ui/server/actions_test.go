@@ -182,6 +182,10 @@ func TestAFormShowsWhatTheManagersWouldDo(t *testing.T) {
 		if page := s.get("/nodes/w01/drain"); strings.Contains(page, guess) || !strings.Contains(page, known) {
 			t.Errorf("the form lacks %q, or still guesses:\n%s", known, page)
 		}
+		s.swarm.Edit(func(s *uitest.Swarm) { s.NodeRefusals = []string{"service shop_web needs its task"} })
+		if page, want := s.get("/nodes/w01/drain"), "The managers will refuse this: service shop_web needs its task."; !strings.Contains(page, want) {
+			t.Errorf("the form lacks %q:\n%s", want, page)
+		}
 		if got := s.changes(); len(got) > 0 {
 			t.Errorf("the forms have made the changes %v", got)
 		}

@@ -64,6 +64,9 @@ func update(s *state.Service) string {
 	if !s.Updating() {
 		return ""
 	}
+	if why := s.GetService().GetUpdate().GetBlocked(); why != "" {
+		return "Its update waits, because " + why + "."
+	}
 	if moves := len(s.GetService().GetMoves()); moves > 0 {
 		return "It moves " + Count(moves, "task") + " to other nodes."
 	}

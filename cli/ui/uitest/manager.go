@@ -290,7 +290,7 @@ func (m *Manager) PreviewService(ctx context.Context, q *controlv1.PreviewServic
 // PreviewNode implements the Control service. Without NodeEffects, it answers like an older version.
 func (m *Manager) PreviewNode(ctx context.Context, _ *controlv1.PreviewNodeRequest, _ ...grpc.CallOption) (*controlv1.PreviewNodeResponse, error) {
 	resp, err := call(ctx, m, "PreviewNode", func(s *Swarm) *controlv1.PreviewNodeResponse {
-		return &controlv1.PreviewNodeResponse{Effects: s.NodeEffects}
+		return &controlv1.PreviewNodeResponse{Effects: s.NodeEffects, Refusals: s.NodeRefusals}
 	})
 	if err == nil && len(resp.GetEffects()) == 0 {
 		err = errdefs.ErrNotImplemented

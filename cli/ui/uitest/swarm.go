@@ -63,8 +63,9 @@ type Swarm struct {
 	// Lines are the logs. With NoSearch, a search gets all of them, as from an older version.
 	Lines    []*localv1.LogLine
 	NoSearch bool
-	// NodeEffects are the answer of PreviewNode.
-	NodeEffects []*controlv1.Effect
+	// NodeRefusals and NodeEffects are the answer of PreviewNode.
+	NodeRefusals []string
+	NodeEffects  []*controlv1.Effect
 	// Findings are the answers of Explain, by the name of the service or node, or by the floating address.
 	Findings map[string][]*controlv1.Finding
 	// Managers contains the hosts, in the order in which a client knows them.
