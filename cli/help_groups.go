@@ -41,7 +41,7 @@ var serviceFlagGroups = []man.Group{
 	}},
 	{Title: "Options for restarts", Names: []string{"restart-condition", "restart-delay", "restart-max-delay", "restart-max-attempts", "restart-window"}},
 	{Title: "Options for rolling updates", Names: []string{
-		"canary", "update-parallelism", "update-delay", "update-order", "update-wait", "update-prepare", "update-monitor", "update-max-failure-ratio",
+		"canary", "min-available", "update-parallelism", "update-delay", "update-order", "update-wait", "update-prepare", "update-monitor", "update-max-failure-ratio",
 		"update-failure-action",
 	}},
 	{Title: "Options for rollbacks", Names: []string{

@@ -121,6 +121,8 @@ type Swarm struct {
 	DemotionPolls int
 	// NodeUpdate is the last request of UpdateNode.
 	NodeUpdate *controlv1.UpdateNodeRequest
+	// SoftDeadline makes UpdateNode answer that a task can outlast the deadline.
+	SoftDeadline bool
 	// TasksListed is called with the lock after each list of tasks. It may be nil.
 	TasksListed func()
 	// NodeTaskLists counts the calls of ListTasks with a filter for nodes.

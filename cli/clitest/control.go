@@ -201,7 +201,7 @@ func (s *Swarm) UpdateNode(_ context.Context, q *controlv1.UpdateNodeRequest) (*
 		resp.Warnings = []string{"the swarm has two managers now: if either is lost, nobody can control it"}
 	}
 	s.notifyWatches()
-	resp.Node = proto.CloneOf(n)
+	resp.Node, resp.DeadlineIsSoft = proto.CloneOf(n), s.SoftDeadline
 	resp.Node.Self = n.GetSelf() && !s.Follower
 	return resp, nil
 }

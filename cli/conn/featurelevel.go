@@ -88,6 +88,7 @@ var flagsOfField = map[string][]string{
 	"ServiceSpec.endpoint_mode":    {"endpoint-mode"},
 	"ServiceSpec.exclusive":        {"exclusive"},
 	"ServiceSpec.global_job":       {"mode", "schedule*"},
+	"ServiceSpec.min_available":    {"min-available"},
 	"ServiceSpec.ports":            {"publish*"},
 	"ServiceSpec.replicated_job":   {"mode", "schedule*"},
 	"ServiceSpec.schedule":         {"schedule*"},

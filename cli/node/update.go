@@ -21,6 +21,7 @@ func update(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "NODE",
 		Description: "After a drain or a change of labels, the command waits until the tasks that must leave the node have ended. " +
 			"Each one serves until its successor is prepared, or until the deadline. With --deadline never, the command fails at its timeout. " +
+			"A change that would take a service below its --min-available is refused, and no deadline stops a task that such a service needs. " +
 			"A drain also waits up to 10s until other nodes hold the floating addresses of the node.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "availability", Usage: "active, pause or drain"},
@@ -29,6 +30,7 @@ func update(s *iostreams.Streams) *cli.Command {
 			&cli.StringFlag{Name: "role", Usage: "worker or manager"},
 			&cli.BoolFlag{Name: "revoke", Usage: "revoke all certificates of the node; it gets a new one after \"ctl node accept\""},
 			conn.DeadlineFlag(),
+			&cli.BoolFlag{Name: "force", Usage: "let the tasks leave the node even if that takes a service below its --min-available"},
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the tasks have left the node"},
 			&cli.DurationFlag{Name: "timeout", Value: conn.AnswerTimeout, DefaultText: "30s for an answer, and 10m more than the deadline for tasks",
 				Usage: "give up waiting after `TIME`; also shortens the deadline"},
@@ -52,7 +54,7 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	}
 	api.Streams().Warnings(resp.GetWarnings())
 	if n := resp.GetNode().GetNode(); !c.Bool("detach") && evictsTasks(req, n) {
-		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline())}
+		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline()), soft: resp.GetDeadlineIsSoft()}
 		if d.limit = max(0, d.deadline) + conn.TaskTimeout; c.IsSet("timeout") {
 			d.limit = c.Duration("timeout")
 		}
@@ -78,7 +80,8 @@ func updateRequest(c *cli.Context) (*controlv1.UpdateNodeRequest, error) {
 	if c.Args().Len() != 1 {
 		return nil, iostreams.UsageError("node update: want one node, got %d", c.Args().Len())
 	}
-	req := &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: c.Args().First(), LabelsRm: c.StringSlice("label-rm"), Revoke: c.Bool("revoke")}
+	req := &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: c.Args().First(), LabelsRm: c.StringSlice("label-rm"), Revoke: c.Bool("revoke"),
+		Force: c.Bool("force")}
 	for _, text := range c.StringSlice("label-add") {
 		k, v, _ := strings.Cut(text, "=")
 		if k == "" {

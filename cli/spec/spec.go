@@ -246,9 +246,22 @@ func (p *parser) common(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
 	p.policies(svc)
 	p.job(svc)
 	p.endpointMode(svc)
+	p.minAvailable(svc)
 	if p.f.IsSet("replicas-max-per-node") {
 		tpl.Placement = cmp.Or(tpl.Placement, &modelv1.Placement{})
 		tpl.Placement.MaxReplicasPerNode = p.count("replicas-max-per-node")
+	}
+}
+
+// minAvailable sends 0 only to remove a minimum, because a swarm below feature level 6 refuses the field with any value.
+func (p *parser) minAvailable(svc *modelv1.ServiceSpec) {
+	if !p.f.IsSet("min-available") {
+		return
+	}
+	n := p.count("min-available")
+	p.check(n == 0 || svc.GetReplicated() != nil, "--min-available: want --mode replicated")
+	if n != svc.GetMinAvailable() {
+		svc.MinAvailable = &n
 	}
 }
 

@@ -24,6 +24,7 @@ var keysOfField = map[string][]string{
 	"HealthCheck.probe":             {"x-skep"},
 	"Mount.type":                    {"volumes"},
 	"PublishedPort.from":            {"ports"},
+	"ServiceSpec.min_available":     {"x-skep", "min-available"},
 	"UpdateServiceRequest.canaries": {"x-skep", "canary"},
 }
 

@@ -167,6 +167,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if s.DefaultReplicas {
 		servicespec.KeepReplicas(wanted, was)
 	}
+	wanted.MinAvailable = new(wanted.GetMinAvailable()) // a file without the key removes the minimum
 	spec, template, err := completeService(was, wanted, connected(s))
 	if err != nil {
 		return u, err
@@ -199,6 +200,8 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
 		request.Spec = was
+	} else if spec.GetMinAvailable() == 0 && was.GetMinAvailable() > 0 {
+		spec.MinAvailable = new(uint64(0)) // without the field, the managers would keep the minimum
 	}
 	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)
 	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword, keptLimits: keptLimits}
@@ -213,7 +216,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		u.differences = append(u.differences, difference{"~", "update", "paused", "continued"})
 	}
 	// An earlier deployment can have begun the update. Its old tasks do not meet a dependency.
-	awaited := old.GetService().GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && d.isAwaited(spec.GetName())
+	// An update that is blocked may never end, so the service is not yet what the file describes.
+	status := old.GetService().GetUpdate()
+	awaited := status.GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && (d.isAwaited(spec.GetName()) || status.GetBlocked() != "")
 	u.goal.Update = paused || awaited || u.hasPassword || !maps.Equal(before, after)
 	u.addCanaries(old, s.Canaries, !maps.Equal(before, after))
 	u.goal.NoRun = spec.GetSchedule() != nil

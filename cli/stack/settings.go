@@ -35,6 +35,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ServiceSpec.restart":        "deploy.restart_policy",
 	"skep.model.v1.ServiceSpec.endpoint_mode":  "deploy.endpoint_mode",
 	"skep.model.v1.ServiceSpec.exclusive":      "x-skep.exclusive",
+	"skep.model.v1.ServiceSpec.min_available":  "x-skep.min-available",
 	"skep.model.v1.ServiceSpec.replicated":     "deploy",
 	"skep.model.v1.ServiceSpec.replicated_job": "deploy",
 	"skep.model.v1.ReplicatedJob.completions":  "replicas",

@@ -19,7 +19,7 @@ import (
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp and identity"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity and min-available"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -49,6 +49,8 @@ func (t *translator) setExtension(out *Service, value any) {
 			t.setProbe(at, out.Template.GetContainer(), containerspec.ParseTCPProbe, text)
 		case "identity":
 			out.Template.Identity = t.identity(at, own[key])
+		case "min-available":
+			t.setMinAvailable(at, out, text)
 		default:
 			if len(clientsIn(key, own[key])) > 0 {
 				t.misplacedLimit(at)
@@ -200,6 +202,23 @@ func (t *translator) canaries(at Path, spec *modelv1.ServiceSpec, text string) u
 		t.fault(at, "only a service in mode replicated can have canaries")
 	}
 	return n
+}
+
+// setMinAvailable translates min-available. If the file has no replicas, the managers compare the number with the stored ones. A
+// file can also stop a service and keep its minimum.
+func (t *translator) setMinAvailable(at Path, out *Service, text string) {
+	n, err := strconv.ParseUint(text, 10, 32)
+	switch replicas := out.Spec.GetReplicated().GetReplicas(); {
+	case err != nil:
+		t.fault(at, "%q: want a number of replicas", text)
+	case n == 0:
+	case out.Spec.GetReplicated() == nil:
+		t.fault(at, "only a service in mode replicated can have a minimum of available tasks")
+	case !out.DefaultReplicas && replicas > 0 && n >= replicas:
+		t.fault(at, "%d: want less than the number of replicas, %d, so that an update or a drain can stop a task", n, replicas)
+	default:
+		out.Spec.MinAvailable = &n
+	}
 }
 
 // setProbe replaces the test of the file, and keeps its intervals. A disabled check stays so, as an override file expects.

@@ -51,11 +51,25 @@ func TestCanaryAndExclusiveTakeTheTextOfAVariable(t *testing.T) {
 	}
 }
 
+func TestAMinimumMustBeLessThanTheReplicasOfTheFile(t *testing.T) {
+	t.Parallel()
+	for replicas, valid := range map[*int]bool{nil: true, new(0): true, new(2): false, new(3): true} {
+		stack := translate(web(func(s *types.ServiceConfig) {
+			s.Extensions, s.Deploy = types.Extensions{"x-skep": map[string]any{"min-available": "2"}}, &types.DeployConfig{Replicas: replicas}
+		}))
+		if got := stack.Services[0].Spec; (len(stack.Faults) == 0) != valid || valid && got.GetMinAvailable() != 2 {
+			t.Errorf("got %v with the faults %v, want it valid: %t", got, stack.Faults, valid)
+		}
+	}
+}
+
 func TestABadExtensionIsAFaultAtItsKey(t *testing.T) {
 	t.Parallel()
 	for want, own := range map[string]map[string]any{
 		`x-skep.canary "-1": want a number`:         {"canary": -1},
 		"x-skep.canary only a service in mode":      {"canary": 1},
+		`x-skep.min-available "50%": want a number`: {"min-available": "50%"},
+		"x-skep.min-available only a service in":    {"min-available": 1},
 		`x-skep.exclusive "maybe"`:                  {"exclusive": "maybe"},
 		`x-skep.health-http "/up": want a port`:     {"health-http": "/up"},
 		"x-skep.health-tcp health-http and health-": {"health-http": 80, "health-tcp": 80},

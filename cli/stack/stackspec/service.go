@@ -42,8 +42,8 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	out.Template.LogDriver = t.logDriver(at.With("logging"), s.Logging)
 	out.Template.Secrets, out.Template.Configs = t.secretRefs(at, s.Secrets), t.configRefs(at, s.Configs)
 	t.setMode(at, out.Spec, s, d)
-	t.setExtension(&out, s.Extensions[ownKey])
 	out.DefaultReplicas = d.Replicas == nil && s.Scale == nil
+	t.setExtension(&out, s.Extensions[ownKey])
 	t.setPorts(at, out, s.Ports)
 	out.DependsOn = t.dependencies(at.With("depends_on"), s.DependsOn)
 	return out

@@ -45,6 +45,7 @@ services:
       - {source: page, uid: "1000", gid: "1000", mode: 0o440}
     x-skep:
       identity: {uid: 1000, gid: 1000, mode: "0440", signal: SIGHUP, expiry: 2h, tokens: {vault: vault.example.com}}
+      min-available: 1
     deploy:
       replicas: 2
       update_config: &policy

@@ -1,0 +1,66 @@
+package cli_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+)
+
+func TestAMinimumNeedsLevelSixAndStaysUntilItIsRemoved(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	raiseToLevelFour(s)
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	const create = "create -d --no-resolve-image --name db --replicas 3 --min-available 2 alpine"
+	check(t, service(create), 1, "", "--min-available needs feature level 6")
+	if r := service("create -d --no-resolve-image --name web --min-available 0 alpine"); r.Code != 0 {
+		t.Errorf("no minimum below level 6: %s", r.Err)
+	}
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
+	for _, tt := range []struct {
+		line string
+		want bool
+	}{{create, true}, {"scale -d db=5", true}, {"update -d --env-add A=1 db", true}, {"update -d --min-available 0 db", false}} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		json, pretty := service("inspect db").Out, strings.Join(strings.Fields(service("inspect --pretty db").Out), " ")
+		if strings.Contains(json, `"MinAvailable": 2`) != tt.want || strings.Contains(pretty, "Min Available: 2") != tt.want {
+			t.Errorf("%s: got %s and %s, want the minimum: %t", tt.line, json, pretty, tt.want)
+		}
+	}
+	check(t, service("create -d --no-resolve-image --mode global --min-available 1 alpine"), 2, "", "--min-available: want --mode replicated")
+	check(t, service("update --min-available half db"), 2, "", "--min-available")
+}
+
+func TestADrainFailsAtItsTimeoutWhileAMinimumKeepsATask(t *testing.T) {
+	t.Parallel()
+	s, task := drainingSwarm()
+	s.SoftDeadline, task.Blocked = true, "it is needed"
+	r := updateDev01(t, s, "--availability drain --timeout 3s")
+	check(t, r, 1, "", "warning: web.1 keeps running, because it is needed",
+		"gave up after 3s waiting for 1 task to leave node dev01: web.1; web.1 keeps running, because it is needed")
+	if got := strings.Count(r.Err, "warning: web.1 keeps"); got != 1 || s.NodeUpdate.GetForce() {
+		t.Errorf("%d warnings for the request %v, want one and no force", got, s.NodeUpdate)
+	}
+
+	task.Blocked, task.Task.Desired = "", taskstate.Shutdown
+	check(t, updateDev01(t, s, "--availability drain --timeout 3s --force"), 0, "dev01\n", "all tasks are being stopped")
+	if !s.NodeUpdate.GetForce() {
+		t.Errorf("sent %v, want force", s.NodeUpdate)
+	}
+}
+
+func TestADrainWithASoftDeadlineDoesNotSucceedWithoutAnAnswer(t *testing.T) {
+	t.Parallel()
+	s, _ := drainingSwarm()
+	s.SoftDeadline, s.Fail["ListTasks"] = true, []error{rpc.Errorf(errdefs.ErrInternal, "it broke")}
+	check(t, updateDev01(t, s, "--availability drain --deadline 0 --timeout 3s"), 1, "", "gave up after 3s")
+}
