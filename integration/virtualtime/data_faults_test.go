@@ -35,7 +35,8 @@ type armedInterrupt struct {
 }
 
 // Published implements [store.Observer].
-func (d *dataHistory) Published(_, _ *store.Snapshot, changes []store.Change) {
+func (d *dataHistory) Published(before, after *store.Snapshot, changes []store.Change) {
+	d.kept.review(before, after)
 	changesVolume := slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == store.KindVolume })
 	if a := d.armed.Load(); a != nil && changesVolume && a.left.Add(-1) == 0 {
 		a.strike()

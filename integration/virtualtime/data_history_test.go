@@ -39,7 +39,7 @@ func TestATaskRunsOnTheDataInUseAndNothingDisappearsInAnyHistory(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex // guards counts and finished
 	counts, finished := map[string]int{}, uint64(0)
-	for _, what := range slices.Concat(interruptKinds, []string{"task on the data in use", "latest backup of the data in use", "restore that asks", "retention beside a drill"}) {
+	for _, what := range slices.Concat(interruptKinds, []string{"task on the data in use", "latest backup of the data in use", "restore that asks", "retention beside a drill", keptTask, endedKeptTask}) {
 		counts[what] = 0
 	}
 	for _, step := range dataSteps {
@@ -104,6 +104,7 @@ type dataHistory struct {
 	steps, jobs int
 	counts      map[string]int
 	story       []string
+	kept        keptJudge
 	// started has the tasks whose present container was started.
 	started sync.Map
 
@@ -214,6 +215,7 @@ func (d *dataHistory) take(name string, step func() error) error {
 		d.checkSwarm(d.drill)
 	}
 	d.checkCopies()
+	d.checkKeptTasks()
 	if err != nil {
 		d.note("failed: %v", err)
 	}

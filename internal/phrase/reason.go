@@ -14,6 +14,9 @@ const (
 	ManagerLeft = "removed from the managers because it has left the swarm"
 )
 
+// NodeRemoved is the reason for the end of a task whose node was removed.
+const NodeRemoved = "its node was removed from the cluster"
+
 // NodeDown follows a node in the reason of a pending task: "volume db is on dev02, which is down".
 const NodeDown = "is down"
 

@@ -40,6 +40,8 @@ type Task struct {
 	MayRun bool
 	// Unpinned is true if the task must not start on its node, because the pin that it was placed for has ended.
 	Unpinned bool
+	// Kept is true if the node is Down, and the task waits for its return because a pinned volume holds the slot there.
+	Kept bool
 	// Displaced is true if another node gets a cluster volume of the task that only one node can have.
 	Displaced bool
 	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.

@@ -83,6 +83,9 @@ func PublisherOf(snap *store.Snapshot, svc *modelv1.Service) Publisher {
 	p := Publisher{Service: id.ID(svc.GetId())}
 	var numbers []uint64
 	for t := range snap.TasksByService(p.Service) {
+		if snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN { // a pinned task stays there
+			continue
+		}
 		if isRunning(t) {
 			numbers = append(numbers, t.Revision)
 		}

@@ -102,3 +102,13 @@ func TestAnAddressFailsWhileAnOlderHolderRefusesALimitedPort(t *testing.T) {
 		}
 	}
 }
+
+func TestATaskOnANodeThatIsDownIsNoRunningTaskOfItsPublisher(t *testing.T) {
+	w := newWorld(t)
+	proxy := w.publish("proxy", "node.hostname==dev02")
+	w.Task(20, proxy, 1, 2, taskstate.Running)
+	w.MarkDown(2, 1)
+	if got := floating.PublisherOf(w.Snapshot(), w.Snapshot().Service(proxy)).Running; len(got) > 0 {
+		t.Errorf("tasks %v run, want none", got)
+	}
+}

@@ -92,6 +92,9 @@ func (p *planner) prepared(t *Task) bool {
 func (p *planner) stopIncumbent(s *plannedSlot) {
 	old := s.Incumbent
 	switch {
+	case old.Kept:
+		p.giveUpKept(s)
+		return
 	case !old.Runs(), s.Successor.Available():
 	case !p.observes(old):
 		return
@@ -106,6 +109,14 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 		old.StopReason = cmp.Or(old.StopReason, "moved to balance the nodes")
 	}
 	old.Class, s.stopping = slot.Evicted, s.stopping || !old.Node.IsZero()
+}
+
+// giveUpKept makes the kept incumbent of s a lost one, if another node has or takes its successor. That is so after an
+// update that mounts other volumes.
+func (p *planner) giveUpKept(s *plannedSlot) {
+	if old := s.Incumbent; s.Successor != nil || p.prospect(old, p.successorRevision(s)) == HasNode {
+		old.Class, old.StopReason = slot.Lost, absence(p.Nodes[old.Node], true)
+	}
 }
 
 // needsSuccessor reports whether the successor of s is still the one that the slot needs.

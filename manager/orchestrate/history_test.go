@@ -24,6 +24,8 @@ type history struct {
 	made int
 	// canaries is the number of canaries of each update.
 	canaries uint64
+	// pinned is true if a volume holds the tasks of revision 1 on their nodes.
+	pinned bool
 	// faults has the state in which the tasks of a broken revision end, PENDING if they find no node, or STARTING if they
 	// never pass their check and are withdrawn.
 	faults map[uint64]taskstate.State
@@ -57,12 +59,13 @@ func drawHistory(t *rapid.T) *history {
 	}
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
 		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, Remembers: true}}
-	h.Prospect = func(_ id.ID, revision uint64) Prospect {
-		if h.faults[revision] == taskstate.Pending {
+	h.Prospect = func(task id.ID, revision uint64) Prospect {
+		if h.faults[revision] == taskstate.Pending || revision == 1 && h.task(task).Kept {
 			return NoRoom
 		}
 		return HasNode
 	}
+	h.pinned = !s.Spec.GetExclusive() && s.Spec.GetGlobal() == nil && rapid.Bool().Draw(t, "pinned")
 	h.settle()
 	return h
 }
@@ -74,6 +77,10 @@ func (h *history) tick() int64 {
 
 func (h *history) serves(t Task) bool {
 	return taskstate.Available(t.Observed, t.Readiness) && t.Desired == taskstate.Running && h.Nodes[t.Node].ready()
+}
+
+func (h *history) isPrepared(t Task) bool {
+	return h.serves(t) || t.Desired == taskstate.Ready && t.Observed == taskstate.Ready && h.Nodes[t.Node].ready()
 }
 
 func sameSlot(a, b Task) bool { return a.Slot == b.Slot && (a.Slot != 0 || a.Node == b.Node) }
@@ -97,6 +104,7 @@ func (h *history) plan() bool {
 	for i := range h.Tasks {
 		t := &h.Tasks[i]
 		t.MayRun = t.MayRun && !t.Ended() && !h.Nodes[t.Node].down()
+		t.Kept = h.pinned && t.Revision == 1 && t.Wanted() && !t.Ended() && t.Observed >= taskstate.Starting && h.Nodes[t.Node].down()
 	}
 	r := h.planWithAndWithoutHistory()
 	if len(r.Slots) > 0 || r.Service != nil {
@@ -159,6 +167,10 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 	}
 	n := h.Nodes[t.Node]
 	switch {
+	case u.Desired == taskstate.Shutdown && t.Kept && t.Role == roleIncumbent && !n.drained():
+		if !beside(h.isPrepared) {
+			h.t.Fatalf("the kept task %+v stops without a prepared successor", t)
+		}
 	case u.Desired == taskstate.Running && t.Held():
 		if beside(func(o Task) bool {
 			return !o.Ended() && !o.Held() && !o.Node.IsZero() && !h.Nodes[o.Node].down() && (o.MayRun || !h.Service.GetSpec().GetExclusive())
@@ -169,9 +181,7 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 			h.t.Fatalf("task %+v is released after one with a higher fencing token", t)
 		}
 	case u.Desired == taskstate.Shutdown && h.serves(t) && (!n.drained() || n.LeaveBy > h.Now.UnixNano()) && (t.MayRun || !h.Service.GetSpec().GetExclusive()):
-		if t.Role == roleIncumbent && !beside(func(o Task) bool {
-			return h.serves(o) || o.Desired == taskstate.Ready && o.Observed == taskstate.Ready && h.Nodes[o.Node].ready()
-		}) {
+		if t.Role == roleIncumbent && !beside(h.isPrepared) {
 			h.t.Fatalf("task %+v stops without a prepared successor", t)
 		}
 		return n.drained()

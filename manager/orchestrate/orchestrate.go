@@ -12,7 +12,7 @@
 //
 //   - If its task ended by itself, the restart policy decides about the next one.
 //   - If the node is Down or removed, the task is lost, and the slot gets the next one at once. A node that is
-//     Unknown keeps its tasks.
+//     Unknown keeps its tasks. So does a node that is Down, if a pinned volume holds the slot there, see Task.Kept.
 //   - A task that is stuck on its node is lost too, unless that would cause an outage or endanger data, see givesUp.
 //
 // All planned work is a handover: an update, a rollback, a move, a drain and a violated constraint. A slot gets its turn,

@@ -75,7 +75,7 @@ func (p *planner) sortByWorth(slots []*plannedSlot) {
 	var staying, leaving, idle []*plannedSlot
 	for _, s := range slots {
 		switch {
-		case !s.Incumbent.Available():
+		case !s.Incumbent.Available(), s.Incumbent.Kept:
 			idle = append(idle, s)
 		case s.Incumbent.Leaves(), s.Incumbent.Unresponsive, s.Incumbent.Stranded:
 			leaving = append(leaving, s)

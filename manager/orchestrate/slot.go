@@ -20,7 +20,7 @@ type plannedSlot struct {
 
 	// stopping is true if the container of a task that must end may still run.
 	stopping bool
-	// onFaultyNode is true if a task that has not ended is unresponsive, or on a node with a condition. It only orders the turns.
+	// onFaultyNode is true if a task that has not ended is unresponsive, kept, or on a node with a condition. It only orders the turns.
 	onFaultyNode bool
 	// evacuates is true if the incumbent leaves its node because it is stuck.
 	evacuates bool
@@ -73,7 +73,7 @@ func (p *planner) readSlot(s *plannedSlot) {
 	p.evacuate(s)
 	for i := range s.tasks {
 		t := &s.tasks[i]
-		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && (t.Unresponsive || p.Nodes[t.Node].Condition != "")
+		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && (t.Unresponsive || t.Kept || p.Nodes[t.Node].Condition != "")
 		s.stopping = s.stopping || (t.Class == slot.Stopping || t.Class == slot.Evicted) && !t.Held()
 		if t.Placed() && !t.Held() && t != s.Incumbent && t != s.Successor {
 			s.stopping = true // planSlot shuts it down

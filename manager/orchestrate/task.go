@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -61,6 +62,9 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 
 // awaitsReturn reports whether t keeps its slot although its node is Down.
 func (p *planner) awaitsReturn(t *Task) bool {
+	if t.Kept { // a drain does not wait for a node that is Down
+		return t.Role == roleIncumbent && p.leaveReason(t, p.Nodes[t.Node]) == ""
+	}
 	return p.OutlastsLoss && t.Observed == taskstate.Running && p.Nodes[t.Node].down()
 }
 
@@ -68,7 +72,7 @@ func (p *planner) awaitsReturn(t *Task) bool {
 func absence(n Node, member bool) string {
 	switch {
 	case !member:
-		return "its node was removed from the cluster"
+		return phrase.NodeRemoved
 	case n.down():
 		return "node " + n.Name + " is down"
 	}

@@ -149,7 +149,7 @@ func (sp *servicePlanner) nodeNameOf(node []byte) string {
 }
 
 // stoppingUser returns a task that is to stop but may still write to one of the volumes, and the name of
-// that volume. Without one, the task is nil. A slot gets a successor at once when its node is lost, and the
+// that volume. Without one, the task is nil. A task can be shut down while its node is lost, and the
 // old container may still run when the node returns.
 func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string, user *store.Task) {
 	for _, v := range volumes {

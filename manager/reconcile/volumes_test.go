@@ -46,7 +46,7 @@ func (tc *testCluster) reportVolumes(t *store.Task) {
 	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: t.Node.Bytes(), Description: d}}})
 }
 
-func TestAPinnedTaskWaitsForItsNode(t *testing.T) {
+func TestANewPinnedTaskWaitsForItsNodeAndForTheFormerTask(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createPinned(1, 1, "db")
 		f.settle(synctest.Wait)
@@ -54,6 +54,10 @@ func TestAPinnedTaskWaitsForItsNode(t *testing.T) {
 		home := int(first.Node[15])
 		f.up[home] = false
 		tc.setNodeState(home, modelv1.NodeState_NODE_STATE_DOWN)
+		f.settle(synctest.Wait)
+		tc.scale(1, 0)
+		f.settle(synctest.Wait)
+		tc.scale(1, 1)
 		f.settle(synctest.Wait)
 		pending := tc.tasks(1, wanted)
 		tc.wantTasks(1, "wanted while the node is down", pending)
@@ -171,7 +175,7 @@ func TestATaskFollowsItsHostThatJoinsAgain(t *testing.T) {
 		home := int(first.Node[15])
 		f.up[home] = false
 		tc.setNodeState(home, modelv1.NodeState_NODE_STATE_DOWN)
-		tc.wantPending(1, ", which is down")
+		f.settle(synctest.Wait)
 		tc.node(2, nil)
 		f.up[2] = true
 		tc.listVolumes(2, map[string]id.ID{"db": first.Volumes[0]})

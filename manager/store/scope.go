@@ -129,7 +129,7 @@ func (tx *Tx) run(fn func(*Tx) error) error {
 	}
 	tx.ExpectAdmissionRules()
 	for _, op := range tx.unit.GetOperations() {
-		if !tx.mayWrite(objectOfOperation(op)) && !tx.scope.ownsMark(cmp.Or(op.GetClaim(), op.GetRelease())) {
+		if !tx.mayWrite(objectOfOperation(op)) && !tx.scope.ownsMark(cmp.Or(op.GetClaim(), op.GetRelease())) && !tx.endsKeptTask(op) {
 			return fmt.Errorf("the change concerns an object outside of the user's teams: %w", errdefs.ErrPermissionDenied)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -216,8 +217,13 @@ func (tx *Tx) NodeSeen(s *logv1.NodeObservation) error {
 }
 
 // Delete removes the object that tx read, and the claims that it owns. Deleting an absent
-// object succeeds. An object in use causes a Conflict.
+// object succeeds. An object in use causes a Conflict. Deleting a node also ends the tasks that were kept for its return.
 func (tx *Tx) Delete(kind logv1.Kind, key []byte) error {
+	if kind == KindNode {
+		if err := tx.EndKeptTasks(asID(key), phrase.NodeRemoved, func(*Task) bool { return true }); err != nil {
+			return err
+		}
+	}
 	return tx.write(kind, key, &logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: kind, Key: key}}})
 }
 

@@ -27,7 +27,8 @@ const (
 	Failing Phase = iota
 	// Lost means that the node of the task is absent.
 	Lost
-	// Waiting means that the managers have a reason to give the task no node, or that a fault keeps a cluster volume from it.
+	// Waiting means that the managers have a reason to give the task no node, that a fault keeps a cluster volume from it, or that
+	// a pinned volume keeps it on a node that is down.
 	Waiting
 	Starting
 	// Outdated means that the task runs another revision than the service should.
@@ -152,6 +153,8 @@ func (s *Slot) phase(now int64) Phase {
 		return Failing
 	case state == taskstate.Complete:
 		return Done
+	case s.kept():
+		return Waiting
 	case s.Node != nil && s.Node.Absent() && taskstate.UnknownSince(state, s.Node.Status()) != 0:
 		return Lost
 	case s.EndedByReboot(), s.Unresponsive() != nil:
@@ -173,6 +176,13 @@ func (s *Slot) phase(now int64) Phase {
 		return Outdated
 	}
 	return Running
+}
+
+// kept reports whether the managers give a reason why the current task stays on a node that is down: its pinned volume. An
+// exclusive task has another reason, and does not stay.
+func (s *Slot) kept() bool {
+	stays := holdsSlot(s.Task) && s.Task.GetTask().GetReason() != "" && !s.Service.Spec().GetExclusive()
+	return stays && s.Node != nil && s.Node.Presence == Down
 }
 
 // Withdrawn reports whether the current task keeps running although it fails its health check.

@@ -40,7 +40,7 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 		v.NodeName = NodeName(n)
 		v.NodeAddress = cmp.Or(n.GetDescription().GetAddress(), rpc.HostOf(n.GetStatus().GetObservedAddress()))
 		v.UnknownSince = taskstate.UnknownSince(t.Observed, n.GetStatus())
-		v.Task.Reason = cmp.Or(heldReason(snap, t), t.Reason)
+		v.Task.Reason = cmp.Or(heldReason(snap, t), KeptReason(snap, t), t.Reason)
 		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && EndedByReboot(t, reboot) {
 			v.UnknownSince = reboot
 		}
@@ -64,11 +64,32 @@ func pendingReason(snap *store.Snapshot, t *store.Task) string {
 			continue
 		}
 		status := snap.Node(idOf(v.GetNode())).GetStatus()
-		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN && status.GetLostSince() != 0 {
-			return t.Reason + " for " + strings.ToLower(units.HumanDuration(time.Duration(max(0, snap.Now().UnixNano()-status.GetLostSince()))))
+		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN {
+			return t.Reason + lostFor(snap, status)
 		}
 	}
 	return t.Reason
+}
+
+// KeptReason returns why t keeps its slot although its node is down, or "". It is the reason that a next task would have.
+func KeptReason(snap *store.Snapshot, t *store.Task) string {
+	n := snap.Node(t.Node)
+	if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN {
+		return ""
+	}
+	v := reconcile.HoldingPin(snap, t)
+	if v == nil {
+		return ""
+	}
+	return phrase.VolumeOn(v.GetName(), NodeName(n)) + ", which " + phrase.NodeDown + lostFor(snap, n.GetStatus())
+}
+
+// lostFor returns " for 3 minutes", or "" if it is not known since when a node is lost.
+func lostFor(snap *store.Snapshot, status *modelv1.NodeStatus) string {
+	if status.GetLostSince() == 0 {
+		return ""
+	}
+	return " for " + strings.ToLower(units.HumanDuration(time.Duration(max(0, snap.Now().UnixNano()-status.GetLostSince()))))
 }
 
 // heldReason returns why the slot of an exclusive task has no successor although its node is down, or "".

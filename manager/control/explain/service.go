@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -179,10 +180,15 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 // waitingCanaries adds that the update waits for a promotion, with the places of the canaries.
 func (e *explainer) waitingCanaries(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
-	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || !t.Available() })
+	canaries := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !e.runsTarget(svc, t) })
 	evidence := append([]string{fmt.Sprintf("%d of %d tasks run the new revision", len(canaries), len(tasks))}, e.places(canaries)...)
 	e.add(rankWaiting, fmt.Sprintf("%s: its canaries have waited for a promotion for %s", name, e.duration(svc.GetUpdate().GetWaitsSince())), "ctl service promote "+name,
 		append(evidence, fmt.Sprintf("ctl service rollback %s returns to the previous revision", name))...)
+}
+
+// runsTarget reports whether t has the target revision of its service, and counts as running.
+func (e *explainer) runsTarget(svc *modelv1.Service, t *store.Task) bool {
+	return t.Revision == svc.GetTarget() && t.Available() && !lookup.IsDown(e.snap.Node(t.Node))
 }
 
 // progress describes how far an update is, and what limits it.
@@ -190,7 +196,7 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if moves := len(svc.GetMoves()); moves > 0 {
 		lines = append(lines, fmt.Sprintf("it moves %d of %d tasks", moves, len(tasks)))
 	} else {
-		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || !t.Available() })
+		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return !e.runsTarget(svc, t) })
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
 	if n := rollout.Of(svc).Canaries; n > 0 {

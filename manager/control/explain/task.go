@@ -109,6 +109,8 @@ func (e *explainer) reason(t *store.Task) reason {
 		return storage.show()
 	case t.Node.IsZero():
 		return e.pending(t)
+	case display.KeptReason(e.snap, t) != "":
+		return e.kept(t)
 	case lost != 0:
 		return reason{rank: rankFailing, text: fmt.Sprintf("no contact with its node %s for %s", node, e.duration(lost)), command: "ctl explain " + e.nodeRef(t.Node),
 			evidence: []string{e.successorStart(t, n)}}
@@ -167,6 +169,9 @@ func (e *explainer) onlyLoopback(t *store.Task) reason {
 
 // successorStart returns when the slot of a task on a lost node gets its next task.
 func (e *explainer) successorStart(t *store.Task, n *modelv1.Node) string {
+	if v := reconcile.HoldingPin(e.snap, t); v != nil {
+		return fmt.Sprintf("volume %s is pinned to that node, so the managers do not replace the task", v.GetName())
+	}
 	if !e.snap.MayRun(t) { // the service is not exclusive, or the container has surely ended
 		return nodefault.LeaseLeft(n.GetStatus(), clusterspec.Lease(e.snap.Cluster().GetSpec()), e.snap.Now())
 	}

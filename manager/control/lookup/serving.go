@@ -25,13 +25,16 @@ func ServingTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 		return RunningTask(snap, ref)
 	}
 	return slices.MinFunc(running, func(a, b *store.Task) int {
-		return cmp.Or(cmp.Compare(servingRank(svc, a), servingRank(svc, b)), cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.CreatedIndex, b.CreatedIndex))
+		return cmp.Or(cmp.Compare(servingRank(snap, svc, a), servingRank(snap, svc, b)), cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.CreatedIndex, b.CreatedIndex))
 	}), nil
 }
 
-// servingRank orders tasks with a container: healthy ones, healthy canaries, starting and withdrawn ones, and those that are to stop.
-func servingRank(svc *modelv1.Service, t *store.Task) int {
+// servingRank orders tasks with a container: healthy ones, healthy canaries, starting and withdrawn ones, those that are to stop,
+// and those on a node that is down.
+func servingRank(snap *store.Snapshot, svc *modelv1.Service, t *store.Task) int {
 	switch {
+	case IsDown(snap.Node(t.Node)):
+		return 4
 	case !isWanted(t):
 		return 3
 	case !t.Available():

@@ -82,3 +82,16 @@ func TestACanaryServesAForwardOnlyIfNoOtherTaskDoes(t *testing.T) {
 		t.Errorf("beside a healthy task: got %v, %v; want that task", got, err)
 	}
 }
+
+func TestATaskOnANodeThatIsDownServesAForwardLast(t *testing.T) {
+	t.Parallel()
+	w, num := swarmtest.New(t), swarmtest.Num
+	w.Init(3, nil, false)
+	web := w.PutService(swarmtest.Web())
+	w.Task(21, web, 1, 2, taskstate.Running)
+	w.Task(22, web, 2, 3, taskstate.Starting)
+	w.MarkDown(2, 1)
+	if got, err := ServingTask(w.Snapshot(), "web"); err != nil || got.ID != num(22) {
+		t.Errorf("got %v, %v; want the task on the ready node", got, err)
+	}
+}

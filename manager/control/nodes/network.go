@@ -93,7 +93,7 @@ func connectedTask(snap *store.Snapshot, ref string) (best *store.Task) {
 	rank := func(t *store.Task) int {
 		service := snap.Service(t.Service).GetSpec().GetName()
 		named := ref == service || t.Slot != 0 && ref == service+"."+strconv.FormatUint(t.Slot, 10)
-		switch running := t.Available(); {
+		switch running := t.Available() && !lookup.IsDown(snap.Node(t.Node)); {
 		case t.Terminal() || t.Node.IsZero() || len(t.Attachments) == 0:
 			return 0
 		case named && running:

@@ -45,7 +45,7 @@ func (w searchWorld) pinAndLose() {
 	}
 	w.nodes[3] = other
 	w.MarkDown(4, w.Snapshot().Now().UnixNano())
-	w.wantPlaces("pending")
+	w.wantPlaces("dev04?")
 }
 
 func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
@@ -69,9 +69,15 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 				w := withAbsentData(t)
 				w.pinAndLose()
 				meanwhile(w)
-				w.wantPlaces("pending")
+				if name == "it is scaled down and up" {
+					w.wantPlaces("pending")
+				} else {
+					w.wantPlaces("dev04?")
+				}
 				w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.Snapshot().Now().UnixNano()})
 				w.Pass(time.Minute)
+				w.Settle(nil)
+				w.reportData(4) // the task of another service can be the first to have the pin
 				w.wantPlaces("dev04*")
 			})
 		})

@@ -189,7 +189,7 @@ func TestExplainNamesTheBackupOfALostVolume(t *testing.T) {
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
 		w.loseHost()
-		w.wantPlaces("pending")
+		w.wantPlaces("dev03*?")
 		wantRestore("db")
 		searchWorld{pinWorld: w.pinWorld}.unpin()
 		wantRestore("saver")

@@ -94,7 +94,7 @@ func TestAServiceThatRanBeforeThePinFollowsItsHostToANewNode(t *testing.T) {
 		w.upgrade()
 		w.runBeforePin()
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
-		w.wantPlaces("pending")
+		w.wantPlaces("dev03?")
 		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.reportData(4)
 		w.wantPlaces("dev04*")

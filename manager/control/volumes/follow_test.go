@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -78,8 +79,8 @@ func (w pinWorld) restart() {
 	w.change(func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ })
 }
 
-// wantPlaces checks the nodes of the tasks that should run, by slot. A task with a pinned volume has a "*", and
-// one that waits is "pending".
+// wantPlaces checks the nodes of the tasks that should run, by slot. A task with a pinned volume has a "*", one
+// on a node that is down has a "?", and one that waits is "pending".
 func (w pinWorld) wantPlaces(want string) {
 	w.Helper()
 	w.Settle(nil)
@@ -89,6 +90,8 @@ func (w pinWorld) wantPlaces(want string) {
 		case t.Desired > taskstate.Complete:
 		case t.Node.IsZero():
 			got = append(got, "pending")
+		case lookup.IsDown(w.Snapshot().Node(t.Node)):
+			got = append(got, display.NodeName(w.Snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes))+"?")
 		default:
 			got = append(got, display.NodeName(w.Snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes)))
 		}

@@ -21,7 +21,7 @@ func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.joinAs(4, "dev03", num(90))
 		w.Pass(time.Minute)
-		w.wantPlaces("pending")
+		w.wantPlaces("dev03*?")
 		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
 			w.upgrade()
 			w.runBeforePin()
 			w.MarkDown(3, w.Snapshot().Now().UnixNano())
-			w.wantPlaces("pending")
+			w.wantPlaces("dev03?")
 			w.nodes[4] = slices.Clone(w.nodes[3])
 			delete(w.nodes, 3)
 			w.Node(4, modelv1.Role_ROLE_WORKER)
@@ -137,7 +137,7 @@ func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T
 		w.upgrade()
 		w.runBeforePin()
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
-		w.wantPlaces("pending")
+		w.wantPlaces("dev03?")
 		w.scale(0)
 		w.unpin()
 		if err := w.createPin("dev02"); err != nil {

@@ -101,7 +101,7 @@ func TestAMovedVolumeReturnsToItsHostByName(t *testing.T) {
 			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.joinAs(4, "dev03", num(90))
 			w.Pass(time.Minute)
-			w.wantPlaces("pending")
+			w.wantPlaces("dev03*?")
 			w.wantFinding("volume data is on dev03, which is down", command)
 			_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(3).String()})
 			w.WantRefusal(err, errdefs.IsFailedPrecondition, "has the data of volume data", command)

@@ -31,7 +31,8 @@ import (
 //
 //  1. The leader checks that no task uses the volumes.
 //  2. The node checks that it can rename them, and writes the sources to its disk.
-//  3. One entry gives each name the id and the node of its source. No task gets the volumes yet.
+//  3. One entry gives each name the id and the node of its source. It ends the tasks that nodes which are Down have kept.
+//     No task gets the volumes yet.
 //  4. The node renames its directories, and another entry records that. Without a caller, KeepVolumes does this.
 
 // A replacement is one request of ReplaceVolumes or UseVolume.
@@ -197,7 +198,7 @@ func recordReplacement(tx *store.Tx, v *modelv1.Volume) error {
 	if !v.GetReplacement().GetChosen() && !bytes.Equal(tx.VolumeByName(source).GetId(), v.GetId()) {
 		return ofRestore.refuse(v.GetName(), "repeat the command", "volume %s has changed in the meantime", source)
 	}
-	if err := deleteUnused(tx, tx.VolumeByName(v.GetName())); err != nil {
+	if err := cmp.Or(endFormerUsers(tx, v.GetName()), deleteUnused(tx, tx.VolumeByName(v.GetName()))); err != nil {
 		return err
 	}
 	if err := cmp.Or(deleteUnused(tx, tx.Volume(idOf(v.GetId()))), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v)); err != nil {

@@ -167,7 +167,7 @@ func TestAServiceStartsWithTheRestoredVolumeOfALostHost(t *testing.T) {
 			inRestoreWorld(t, func(w *restoreWorld) {
 				create(w)
 				w.loseHost()
-				w.wantPlaces("pending")
+				w.wantPlaces("dev03" + strings.Repeat("*", len(w.onlyTask().Volumes)) + "?")
 				_, err := w.replace(dryRun)
 				w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev03 does not answer", "--host-is-off dev03")
 				for _, edit := range []func(*replaceRequest){hostOff, hostOff, dryRun} {
@@ -182,7 +182,7 @@ func TestAServiceStartsWithTheRestoredVolumeOfALostHost(t *testing.T) {
 				w.report(3)
 				w.joinWith(90)
 				w.MarkDown(2, w.Snapshot().Now().UnixNano())
-				w.wantPlaces("pending")
+				w.wantPlaces("dev02*?")
 			})
 		})
 	}
@@ -259,7 +259,7 @@ func TestARestoreSurvivesTheLossOfTheLeaderAtEachStep(t *testing.T) {
 				w.Fatalf("step %d does not exist", lostAt)
 			}
 			w.Raft.Before = nil
-			w.wantPlaces("pending")
+			w.wantPlaces(placesAfterEntry(lostAt > entry))
 			if callerStays {
 				w.mustReplace(hostOff, same)
 			} else if err := w.KeepVolumes(w.Context()); err != nil {

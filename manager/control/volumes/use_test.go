@@ -326,7 +326,7 @@ func TestAChoiceSurvivesTheLossOfTheLeaderAtEachStep(t *testing.T) {
 					w.Fatalf("step %d does not exist", lostAt)
 				}
 				w.Raft.Before = nil
-				w.wantPlaces("pending")
+				w.wantPlaces(placesAfterEntry(lostAt > entry))
 				if !callerStays {
 					if err := w.KeepVolumes(w.Context()); err != nil {
 						w.Fatal(err)

@@ -138,7 +138,7 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 			if idOf(v.GetId()) == x && v.GetReplacement() != nil {
 				chosen.Replacement, chosen.Labels = v.GetReplacement(), v.GetLabels()
 			}
-			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
+			return errors.Join(deletePin(tx, v), tx.PutVolume(chosen))
 		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
 			v = proto.CloneOf(v)
 			v.Found, v.AlsoOn, v.Moved = false, nil, v.GetMoved() || len(v.GetAlsoOn()) > 0
@@ -353,7 +353,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		resp.Warnings = []string{fmt.Sprintf("volume %s: its data stays on node %s; the next task can start on another node, with an empty volume", v.GetName(), volumeNode(tx.Snapshot, v))}
 		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), waitingJobWarnings(tx.Snapshot, v.GetName()),
 			runningCopyWarnings(tx.Snapshot, v), runningUserWarnings(tx.Snapshot, v))
-		return errors.Join(releaseVolume(tx, v.GetName()), tx.Delete(store.KindVolume, x.Bytes()))
+		return errors.Join(releaseVolume(tx, v.GetName()), deletePin(tx, v))
 	})
 	return resp, err
 }
