@@ -156,7 +156,7 @@ func dockerTask(v *controlv1.TaskView, svc *controlv1.ServiceView) swarm.Task {
 		ServiceID:    idText(t.GetService()),
 		Slot:         int(t.GetSlot()), //nolint:gosec // at most 100,000
 		NodeID:       idText(t.GetNode()),
-		Status:       dockerTaskStatus(v),
+		Status:       dockerTaskStatus(v, svc),
 		DesiredState: swarm.TaskState(taskstate.Name(t.GetDesired())),
 		Volumes:      []swarm.VolumeAttachment{},
 	}
@@ -213,10 +213,11 @@ func hostAttachment(node string) []swarm.NetworkAttachment {
 
 // dockerTaskStatus translates the state of a task. A task on a node without contact stays in the last
 // known state, because clients stop sending connections to tasks in any other one. For the same reason, a withdrawn task is starting.
-func dockerTaskStatus(v *controlv1.TaskView) swarm.TaskStatus {
+// So is a kept task, whose host can be dead for days, unless its service has no other task.
+func dockerTaskStatus(v *controlv1.TaskView, svc *controlv1.ServiceView) swarm.TaskStatus {
 	status := v.GetTask().GetStatus()
 	state, withdrawn := status.GetState(), taskstate.IsWithdrawn(status)
-	if withdrawn {
+	if withdrawn || isKept(v) && svc.GetRunning() > 0 {
 		state = taskstate.Starting
 	}
 	out := swarm.TaskStatus{Timestamp: timeOf(max(status.GetAt(), v.GetTask().GetCreatedAt())), State: swarm.TaskState(taskstate.Name(state)), Message: taskstate.Name(state), Err: status.GetError()}
@@ -234,6 +235,13 @@ func dockerTaskStatus(v *controlv1.TaskView) swarm.TaskStatus {
 		out.ContainerStatus = &swarm.ContainerStatus{ContainerID: idText(v.GetTask().GetId()), ExitCode: int(status.GetExitCode())} // a container has the id of its task
 	}
 	return out
+}
+
+// isKept reports whether a running task stays on a node that is down. Only then do the managers give a reason for such a task.
+func isKept(v *controlv1.TaskView) bool {
+	t := v.GetTask()
+	runs := t.GetDesired() == taskstate.Running && t.GetStatus().GetState() == taskstate.Running
+	return runs && v.GetUnknownSince() != 0 && t.GetReason() != ""
 }
 
 // attachedNetwork returns what a service knows about one of its networks.

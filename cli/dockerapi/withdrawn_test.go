@@ -31,7 +31,7 @@ func TestAnUpdateKeepsTheHealthActionUnlessItTurnsTheCheckOff(t *testing.T) {
 func TestProxiesSeeAWithdrawnTaskAsStartingAndItsContainerAsUnhealthy(t *testing.T) {
 	t.Parallel()
 	task := &modelv1.Task{Status: &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true}}}
-	state, health := dockerTaskStatus(&controlv1.TaskView{Task: task}).State, healthOf(task, serviceWithProbe())
+	state, health := dockerTaskStatus(&controlv1.TaskView{Task: task}, nil).State, healthOf(task, serviceWithProbe())
 	if state != swarm.TaskStateStarting || health != container.Unhealthy {
 		t.Errorf("the task is %s and its container %s, want starting and unhealthy", state, health)
 	}
@@ -42,6 +42,24 @@ func TestTheFilterHealthStatusMatchesBothChangesOfHealth(t *testing.T) {
 	for value, want := range map[string]bool{"health_status": true, "health_status: healthy": true, "health_status: unhealthy": false, "health": false} {
 		if got := (filters{"event": {value}}).matchEvent(events.Message{Action: events.ActionHealthStatusHealthy}); got != want {
 			t.Errorf("event=%s: got %t, want %t", value, got, want)
+		}
+	}
+}
+
+func TestProxiesSeeAKeptTaskAsRunningOnlyIfItsServiceHasNoOther(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		reason string
+		others uint64
+		want   swarm.TaskState
+	}{
+		{"", 2, swarm.TaskStateRunning}, // the node is silent, but not down yet
+		{"volume db is on dev02, which is down", 2, swarm.TaskStateStarting},
+		{"volume db is on dev02, which is down", 0, swarm.TaskStateRunning},
+	} {
+		task := &modelv1.Task{Desired: taskstate.Running, Reason: tt.reason, Status: &modelv1.TaskStatus{State: taskstate.Running}}
+		if got := dockerTaskStatus(&controlv1.TaskView{Task: task, UnknownSince: 1}, &controlv1.ServiceView{Running: tt.others}).State; got != tt.want {
+			t.Errorf("reason %q, %d other tasks: got %s, want %s", tt.reason, tt.others, got, tt.want)
 		}
 	}
 }

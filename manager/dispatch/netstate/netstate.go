@@ -67,6 +67,8 @@ type Networks struct {
 	floatingPorts map[id.ID]floatingPorts
 	// limited has the services with a limited port in their spec or in a revision.
 	limited map[id.ID]bool
+	// kept has the tasks that are to run on a node that is Down. Their objects depend on the other tasks of their services.
+	kept map[id.ID]bool
 }
 
 // New returns the networks of the state in s.
@@ -76,7 +78,8 @@ func New(s *store.Store) *Networks { return &Networks{store: s, stay: stayTime} 
 // a node without a number.
 type networkNode struct {
 	number   uint32
-	stopping bool   // the host shuts down
+	stopping bool // the host shuts down
+	down     bool
 	level    uint32 // of the agent
 	// sick is the status of a node with unresponsive tasks, else nil. A changed status is another pointer.
 	sick *modelv1.NodeStatus
@@ -91,6 +94,7 @@ func networkNodeOf(n *modelv1.Node) networkNode {
 	d := n.GetDescription()
 	node := networkNode{
 		number: n.GetNumber(), stopping: n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
+		down:     n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN,
 		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(), level: d.GetFeatureLevel(),
 	}
 	if len(n.GetStatus().GetUnresponsiveTasks()) > 0 {
@@ -149,7 +153,7 @@ func (n *Networks) update() *store.Snapshot {
 		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster},
 			store.Key{Kind: store.KindService}, store.Key{Kind: store.KindRevision}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindTeam})
 		n.sets, n.objects, n.nodes = make(map[networkScope]*networkSet), make(map[objectKey]*usedObject), make(map[id.ID]networkNode)
-		n.limited = make(map[id.ID]bool)
+		n.limited, n.kept = make(map[id.ID]bool), make(map[id.ID]bool)
 	}
 	changes, reset := n.watch.Take()
 	snap := n.store.Snapshot()
@@ -158,6 +162,11 @@ func (n *Networks) update() *store.Snapshot {
 	} else {
 		for _, c := range changes {
 			n.readChanged(snap, c)
+		}
+		if len(changes) > 0 {
+			for x := range n.kept {
+				n.read(snap, taskKey(x))
+			}
 		}
 	}
 	if first || reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind != store.KindTask }) {
@@ -257,6 +266,7 @@ func (n *Networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) 
 // sets, and counts it as a user of the objects that it needs now.
 func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	u, content := n.objects[k], contentOf(snap, k)
+	n.noteKept(snap, k)
 	n.addFloatingPorts(snap, k, content)
 	n.addLimitsOfHost(snap, k, content)
 	if proto.Equal(content, u.content()) {
@@ -281,6 +291,18 @@ func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	n.readHostPorts(snap, content, was.content())
 	if len(u.uses) == 0 {
 		delete(n.objects, k)
+	}
+}
+
+// noteKept updates the entry of an object in n.kept.
+func (n *Networks) noteKept(snap *store.Snapshot, k objectKey) {
+	if k.kind != kindTask {
+		return
+	}
+	if t := snap.Task(k.id); t.HoldsReplica() && networkNodeOf(snap.Node(t.Node)).down {
+		n.kept[k.id] = true
+	} else {
+		delete(n.kept, k.id)
 	}
 }
 

@@ -173,6 +173,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 // without a number cannot exchange packets, so its tasks are in no network. While a host shuts down, its
 // tasks are ready and stopping: they get new connections only if their service has no other ready task.
 // A withdrawn task is neither ready nor stopping, like a starting one, so it keeps its host name.
+// So is a kept task on a node that is Down, unless its service has nothing better: nobody would report the end of its container.
 // A held task has only its addresses: the names and the host ports belong to its predecessor.
 func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	if t == nil || len(t.Attachments) == 0 || t.Terminal() {
@@ -189,6 +190,9 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 		Stopping:    t.Desired > taskstate.Running || node.stopping,
 		Nameservers: template.GetContainer().GetDns().GetNameservers(),
 		Hostname:    hostnameOf(snap, t, template, node),
+	}
+	if m.GetReady() && node.down && hasConfirmedTask(snap, t.Service) {
+		m.Ready = false
 	}
 	if t.Held() { // agents of all versions leave a stopping task out of their names, unlike a starting one
 		m.Stopping, m.Hostname = true, ""
@@ -207,6 +211,16 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 		m.OnOlderNode = node.level < featurelevel.Sixth && slices.ContainsFunc(ports, portspec.IsLimited)
 	}
 	return m
+}
+
+// hasConfirmedTask reports whether a service has an available task on a node that is not Down.
+func hasConfirmedTask(snap *store.Snapshot, service id.ID) bool {
+	for t := range snap.TasksByService(service) {
+		if t.Available() && !networkNodeOf(snap.Node(t.Node)).down {
+			return true
+		}
+	}
+	return false
 }
 
 // publishedAddress returns the address of a task to which the published ports of its service lead. It is the
