@@ -95,7 +95,7 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 	case old.Kept:
 		p.giveUpKept(s)
 		return
-	case !old.Runs(), s.Successor.Available():
+	case !old.Runs(), s.Successor.Available() && (p.minimum() == 0 || p.counts(s.Successor)):
 	case !p.observes(old):
 		return
 	case old.Withdrawn(): // its stop interrupts nothing
@@ -130,6 +130,8 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 	case !next.Placed(): // nothing is lost with it, so it must be exactly what the slot would get now
 		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole(s)
 	case old.Live() && next.Held() && !p.mayRelease(s):
+		return false
+	case p.awaitsMinimum(s) && next.CreatedIndex < p.newestUnplaced: // it could hold the room of the task for which it waits
 		return false
 	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.Leaves() || p.prepared(next)): // of the update; no drain waits for it
 		return true

@@ -23,10 +23,11 @@ func (p *planner) counts(t *Task) bool {
 }
 
 // mayServe reports whether the stop of t could cost its service an available task. Unlike serves, it is also true on a node that is
-// silent for a moment. It does not read the class of t.
+// silent for a moment, and for a kept task. It does not read the class of t.
 func (p *planner) mayServe(t *Task) bool {
 	n := p.Nodes[t.Node]
-	return t.Role == roleIncumbent && taskstate.Available(t.Observed, t.Readiness) && !t.ProgramEnded && !n.down() && !n.ShutsDown
+	isLost := t.ProgramEnded || n.down() && !t.Kept || n.ShutsDown
+	return t.Role == roleIncumbent && taskstate.Available(t.Observed, t.Readiness) && !isLost
 }
 
 // protects reports whether the minimum can keep t on a node that t must leave, even after the deadline.

@@ -73,6 +73,8 @@ func (p *planner) updateProgress(s *plannedSlot) progress {
 		return inProgress
 	case p.outdated(s):
 		return p.attemptProgress(s.Attempt)
+	case t.Live() && t.Kept && p.monitored(t): // the new revision can be why its host has failed
+		return inProgress
 	case t.Runs(), t.Withdrawn(), s.failure != nil && s.failure.Role == roleIncumbent: // after a failure, the restart policy decides
 		return done
 	case !t.EndedByItself() || s.stopping:
