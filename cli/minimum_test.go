@@ -64,3 +64,18 @@ func TestADrainWithASoftDeadlineDoesNotSucceedWithoutAnAnswer(t *testing.T) {
 	s.SoftDeadline, s.Fail["ListTasks"] = true, []error{rpc.Errorf(errdefs.ErrInternal, "it broke")}
 	check(t, updateDev01(t, s, "--availability drain --deadline 0 --timeout 3s"), 1, "", "gave up after 3s")
 }
+
+func TestADrainDoesNotSucceedWhileAMinimumThatIsNewerThanItsRequestKeepsATask(t *testing.T) {
+	t.Parallel()
+	s, task := drainingSwarm()
+	task.Blocked = "it is needed"
+	check(t, updateDev01(t, s, "--availability drain --timeout 3s"), 1, "", "gave up after 3s")
+}
+
+func TestForceWaitsForTheTasksOfAnEarlierDrain(t *testing.T) {
+	t.Parallel()
+	s, task := drainingSwarm()
+	check(t, updateDev01(t, s, "--availability drain --detach"), 0, "dev01\n")
+	task.Task.Desired = taskstate.Shutdown
+	check(t, updateDev01(t, s, "--force --timeout 3s"), 0, "dev01\n", "no longer waiting for 1 task")
+}

@@ -26,7 +26,7 @@ type drain struct {
 	node *modelv1.Node // after the change
 	// deadline is that of the request, negative for never. limit is the time for the wait, and not shorter.
 	deadline, limit time.Duration
-	// soft is true if the minimum of a service can keep a task on the node after the deadline.
+	// soft is true if a task can stay on the node after the deadline, as for the minimum of its service.
 	soft bool
 
 	// waitedFor has the ids of all tasks that had to leave.
@@ -146,6 +146,7 @@ func (d *drain) look(ctx context.Context) error {
 		default:
 			d.left, d.waitedFor[string(t.GetId())] = append(d.left, v), true
 			d.allStopped = d.allStopped && stopped
+			d.soft = d.soft || v.GetBlocked() != "" // the minimum can be newer than the request
 		}
 		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0 && !d.blocked[string(t.GetId())]
 		if by := d.node.GetLeaveBy(); needsSuccessor && stopped && by != 0 && t.GetDesiredAt() >= by {

@@ -54,7 +54,8 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	}
 	api.Streams().Warnings(resp.GetWarnings())
 	if n := resp.GetNode().GetNode(); !c.Bool("detach") && evictsTasks(req, n) {
-		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline()), soft: resp.GetDeadlineIsSoft()}
+		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline())}
+		d.soft = resp.GetDeadlineIsSoft() || n.GetLeaveBy() == math.MaxInt64 // with --force, that can be the deadline of an earlier request
 		if d.limit = max(0, d.deadline) + conn.TaskTimeout; c.IsSet("timeout") {
 			d.limit = c.Duration("timeout")
 		}
@@ -70,10 +71,11 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 // evictsTasks reports whether tasks can have to leave n because of the request. A new label does not wait for an earlier drain.
 func evictsTasks(req *controlv1.UpdateNodeRequest, n *modelv1.Node) bool {
 	if n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN {
-		return req.Availability != nil
+		return req.Availability != nil || req.GetForce()
 	}
 	ofEarlierRequest := n.GetLeaveBy() == math.MaxInt64 && req.GetDeadline() >= 0
-	return len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0 && n.GetLeaveBy() != 0 && !ofEarlierRequest
+	changesLabels := len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0
+	return n.GetLeaveBy() != 0 && (req.GetForce() || changesLabels && !ofEarlierRequest)
 }
 
 func updateRequest(c *cli.Context) (*controlv1.UpdateNodeRequest, error) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -108,6 +109,7 @@ func (s *Server) demote(tx *store.Tx, n *modelv1.Node, ref string) (warnings []s
 	}
 	n = proto.CloneOf(n)
 	n.Spec.Role = worker
+	n.LeaveForced = tx.FeatureLevel() >= featurelevel.Sixth // no minimum keeps a task that only a manager may run
 	managers := countOtherManagers(tx, n)
 	if err := s.checkRemainingManagers(n, ref, managers); err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -140,5 +141,14 @@ func TestARotatorCanOnlyRotate(t *testing.T) {
 	}
 	if got := withoutOverrides(w.Ctx(), w.snapshot().Cluster(), ask); got.GetDeadline() == 0 {
 		t.Errorf("an admin that joins a rotation: got %v, want the deadline kept", got)
+	}
+}
+
+func TestNoMinimumKeepsATaskOnACompromisedManager(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+	if _, err := w.ReportCompromised("dev02", false); err != nil || !w.snapshot().Node(num(2)).GetLeaveForced() {
+		t.Errorf("got %v, %v; want that the tasks are forced to leave", w.snapshot().Node(num(2)), err)
 	}
 }

@@ -230,7 +230,7 @@ func revokeCerts(tx *store.Tx, n *modelv1.Node, ref string) (warnings []string, 
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has no certificate", ref)
 	}
 	n.Revoked, n.RevokedAt, n.Wait = n.GetCurrent().GetGeneration(), tx.Base().Now().UnixNano(), nil
-	return []string{fmt.Sprintf("all certificates of node %s are revoked. Its containers keep running; its tasks are replaced when its lease ends. "+
+	return []string{fmt.Sprintf("all certificates of node %s are revoked. Its containers keep running; its tasks without a pinned volume are replaced when its lease ends. "+
 		"The node requests a new certificate and waits for \"ctl node accept %s\". If its key was stolen, the thief can request one too: "+
 		"compare the key that the command shows, or remove the node and let it join again", ref, ref)}, nil
 }
