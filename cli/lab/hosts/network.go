@@ -41,6 +41,8 @@ func newNetwork(lab, id string, subnet netip.Prefix, forwarding bool) (network, 
 	n := network{subnet: subnet, lab: lab, id: id}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.Alias = id, lab
+	// Otherwise the bridge borrows the address of a port. If that host is killed, the others lose the gateway until their ARP entries expire.
+	attrs.HardwareAddr = hardwareAddrOf(n.gateway())
 	n.bridge = &netlink.Bridge{LinkAttrs: attrs}
 	if err := netlink.LinkAdd(n.bridge); err != nil {
 		return n, fmt.Errorf("bridge %s: %w", id, err)
@@ -127,8 +129,10 @@ func (n network) bridgeLink(number int) string { return fmt.Sprintf("%sh%d", n.i
 
 // hardwareAddr returns the hardware address of a host. It is the same at every boot, like that of
 // a real network card, so peers need not update their ARP caches.
-func (n network) hardwareAddr(number int) net.HardwareAddr {
-	return append(net.HardwareAddr{0x02, 0x5e}, n.host(number).AsSlice()...)
+func (n network) hardwareAddr(number int) net.HardwareAddr { return hardwareAddrOf(n.host(number)) }
+
+func hardwareAddrOf(address netip.Addr) net.HardwareAddr {
+	return append(net.HardwareAddr{0x02, 0x5e}, address.AsSlice()...)
 }
 
 // connect creates a link from the bridge into the network namespace of pid.

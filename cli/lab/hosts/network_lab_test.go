@@ -4,6 +4,7 @@ package hosts
 
 import (
 	"net/netip"
+	"os"
 	"sync"
 	"testing"
 
@@ -38,5 +39,36 @@ func TestLabsThatStartTogetherHaveTheirOwnNetworks(t *testing.T) {
 			t.Errorf("two labs have the subnet %s", n.subnet)
 		}
 		seen[n.subnet] = true
+	}
+}
+
+func TestTheGatewayKeepsItsHardwareAddressWhileHostsComeAndGo(t *testing.T) {
+	testenv.Need(t, testenv.Root)
+	name, id := newNames()
+	n, err := newNetwork(name, id, netip.Prefix{}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := netlink.LinkDel(n.bridge); err != nil {
+			t.Error(err)
+		}
+	})
+	address := func() string {
+		link, err := netlink.LinkByName(id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return link.Attrs().HardwareAddr.String()
+	}
+	if err := n.connect(1, os.Getpid()); err != nil {
+		t.Fatal(err)
+	}
+	before := address()
+	if err := netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.bridgeLink(1)}}); err != nil {
+		t.Fatal(err)
+	}
+	if after := address(); after != before {
+		t.Errorf("the bridge has the address %s after the loss of a host, want still %s", after, before)
 	}
 }
