@@ -98,7 +98,7 @@ func isSameDir(dir *os.Root, path string) bool {
 }
 
 // checkCopies checks that each host still has all rows that it had after the previous step. The original of a move can be
-// missing if another host has its rows.
+// missing if another host has its rows. An interrupted restore can have renamed the original just before the move.
 func (d *dataHistory) checkCopies() {
 	now := map[place]rows{}
 	for _, p := range copiesOn(d.c.hosts...) {
@@ -107,7 +107,7 @@ func (d *dataHistory) checkCopies() {
 	for was, had := range d.copies {
 		isKept := slices.Contains(d.removed, was)
 		for p, has := range now {
-			isKept = isKept || has.includes(had) && (p.host == was.host || slices.Contains(d.moved, was.name))
+			isKept = isKept || has.includes(had) && (p.host == was.host || slices.Contains(d.moved, p.name))
 		}
 		if !isKept {
 			d.fail("the copy %v with %q has disappeared", was, had)

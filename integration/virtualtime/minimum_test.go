@@ -186,6 +186,8 @@ func TestADatabaseWithALostMemberRefusesADrainAndDelaysAnUpdate(t *testing.T) {
 		if err := h.drain(h.ws[1], time.Minute, false); !errdefs.IsFailedPrecondition(err) {
 			t.Errorf("a second drain: got %v, want a refusal", err)
 		}
+		// If the forced drain came first, the minimum would keep the task of the other drain.
+		h.c.until(2*time.Minute, "the stop of the first member", func() bool { return h.available("db") == 2 })
 		if err := h.drain(h.ws[1], time.Minute, true); err != nil {
 			t.Errorf("a forced drain: %v", err)
 		}
