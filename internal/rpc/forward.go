@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
@@ -51,11 +52,11 @@ func (s *Server) callLeader(ctx context.Context, c *call, req proto.Message, nex
 		return nil, Refuse(Errorf(errdefs.ErrUnavailable, "%s: this manager is not the leader", c.method.name), "",
 			&rpcv1.NotLeader{})
 	}
-	wait, stop := context.WithTimeout(ctx, s.cfg.ElectionWait)
+	election, stop := wait.WithAwakeTimeout(ctx, s.cfg.ElectionWait)
 	defer stop()
 	var unknown error // an earlier attempt that may have succeeded; a later error does not replace it
 	for {
-		resp, repeat, err := s.tryLeader(ctx, wait, c, req, next)
+		resp, repeat, err := s.tryLeader(ctx, election, c, req, next)
 		if err == nil || !repeat || c.forwarded {
 			return resp, err
 		}
@@ -67,14 +68,14 @@ func (s *Server) callLeader(ctx context.Context, c *call, req proto.Message, nex
 		}
 		select {
 		case <-time.After(electionPoll):
-		case <-wait.Done():
+		case <-election.Done():
 			return nil, cmp.Or(unknown, s.finalError(ctx, leader, err))
 		}
 	}
 }
 
 // tryLeader makes one attempt. repeat is true if there was no leader or the leader was lost.
-func (s *Server) tryLeader(ctx, wait context.Context, c *call, req proto.Message, next grpc.UnaryHandler) (resp any, repeat bool, err error) {
+func (s *Server) tryLeader(ctx, election context.Context, c *call, req proto.Message, next grpc.UnaryHandler) (resp any, repeat bool, err error) {
 	leader := c.managerSide.leader
 	if leader.IsLeader() {
 		resp, err := next(ctx, req)
@@ -91,7 +92,7 @@ func (s *Server) tryLeader(ctx, wait context.Context, c *call, req proto.Message
 	}
 	reign, stop := leader.WithLeader(ctx)
 	defer stop()
-	conn, err := leader.Conn(wait)
+	conn, err := leader.Conn(election)
 	if err != nil {
 		return nil, retryable(err), err
 	}

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -277,10 +277,10 @@ func (s *Server) ensureFresh(ctx context.Context, c *call, header func(metadata.
 }
 
 func (s *Server) barrier(ctx context.Context, leader Leader) error {
-	wait, stop := context.WithTimeout(ctx, s.cfg.ElectionWait)
+	election, stop := wait.WithAwakeTimeout(ctx, s.cfg.ElectionWait)
 	defer stop()
-	err := leader.Barrier(wait)
-	if err != nil && ctx.Err() == nil && errors.Is(wait.Err(), context.DeadlineExceeded) && RefusalOf(err).GetNoQuorum() == nil {
+	err := leader.Barrier(election)
+	if err != nil && ctx.Err() == nil && election.Err() != nil && RefusalOf(err).GetNoQuorum() == nil {
 		return s.noLeader(ctx, leader)
 	}
 	return err
