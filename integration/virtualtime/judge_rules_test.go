@@ -15,6 +15,7 @@ import (
 // The rules that each commit must keep.
 const (
 	ruleSuccessor   = "a serving task stops only for a successor that runs or is prepared"
+	ruleKept        = "a running task on a silent node that is down stops only for a successor that runs or is prepared"
 	ruleOneAtATime  = "a task is released only when no other container of its slot may run"
 	ruleParallelism = "planned work empties at most as many slots as the parallelism"
 	ruleLastReplica = "before its deadline, a drain does not stop the last of several replicas"
@@ -69,6 +70,9 @@ func (j *judge) checkCommit(c commit) {
 			j.checkRelease(c.after, t)
 			j.checkRoom(c.after, t)
 		}
+		if old != nil && old.Desired == running && t.Desired == taskstate.Shutdown && j.mustOutlastLoss(c.after, t) {
+			j.checkSuccessor(ruleKept, c.after, t)
+		}
 		if serves(c.before, old) && t.Desired > running && !t.Terminal() && !j.needsNoSuccessor(c.after, t) {
 			j.replaced[t.ID], j.emptied[slotOf(t)], stopped = true, true, append(stopped, t)
 			j.drained[slotOf(t)] = mustLeave(c.before, t)
@@ -77,7 +81,7 @@ func (j *judge) checkCommit(c commit) {
 	}
 	j.remember(c.after, changed)
 	for _, t := range stopped {
-		j.checkSuccessor(c.after, t)
+		j.checkSuccessor(ruleSuccessor, c.after, t)
 		if j.emptied[slotOf(t)] {
 			j.checkParallelism(c.after, t)
 			j.checkLastReplica(c.after, t, stopped)
@@ -173,14 +177,14 @@ func (j *judge) policyAllows(after *store.Snapshot, service id.ID, ok func(*mode
 	return allows(after) || j.recently(allows)
 }
 
-func (j *judge) checkSuccessor(after *store.Snapshot, t *store.Task) {
+func (j *judge) checkSuccessor(rule string, after *store.Snapshot, t *store.Task) {
 	succeeds := func(s *store.Snapshot, o *store.Task) bool {
 		prepared := o.Desired == taskstate.Ready && o.Observed == taskstate.Ready && nodeState(s, o.Node) == ready
 		now := after.Task(o.ID)
 		return o.ID != t.ID && (serves(s, o) || prepared) && now != nil && now.Desired <= running
 	}
 	if !j.recently(func(s *store.Snapshot) bool { return slotOf(t).has(s, succeeds) }) && !j.policyAllows(after, t.Service, (*modelv1.UpdateConfig).GetNoPrepare) {
-		j.faultf(ruleSuccessor, after.Service(t.Service), "%s has no such successor", describeTask(after, t))
+		j.faultf(rule, after.Service(t.Service), "%s has no such successor", describeTask(after, t))
 	}
 }
 

@@ -21,7 +21,7 @@ const (
 var contactRows = []*Row{
 	{
 		Code: Down, Severity: Critical, Name: "down", Contact: true, Effect: NoNewTasks, whileDown: true,
-		Meaning: "The node has stopped sending heartbeats, and the managers have given up its tasks.",
+		Meaning: "The node has stopped sending heartbeats, and the managers replace its tasks.",
 		applies: isDown,
 		describe: func(in Input) Details {
 			text, lastReport := "it is down", ""

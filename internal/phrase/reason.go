@@ -9,6 +9,10 @@ import (
 const (
 	// FailedMove marks a task that has failed on the next node of a move. The task uses no restart attempt.
 	FailedMove = "the move to this node has failed"
+	// AwaitsLoss marks a successor that is prepared while the node of the incumbent is silent. It ends if that node returns.
+	AwaitsLoss = "prepared in case a silent node does not return"
+	// ReplacesKept marks a successor that had a node while the node of the incumbent was down. It continues if that node returns.
+	ReplacesKept = "it replaces a task whose node was down"
 	// ManagerLeft is the reason for the role of a former manager that leaves the swarm. Its node is still ready for a
 	// moment, but must not become the witness.
 	ManagerLeft = "removed from the managers because it has left the swarm"

@@ -22,6 +22,9 @@ const (
 func (r *Reader) MemoryFor(s *Slot, revision uint64) *modelv1.SlotMemory {
 	var m *modelv1.SlotMemory
 	switch old, attempt := s.Incumbent, s.Attempt; {
+	case s.FailedReplacement(revision):
+		m = r.Recall(attempt)
+		m.Failures = s.Failures(revision)
 	case old != nil && old.Revision == revision: // the failed successors of a drain or a move use no restart attempt
 		m = r.Recall(old)
 		m.Failures = s.Failures(revision)

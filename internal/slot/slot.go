@@ -75,3 +75,10 @@ func (s *Slot) add(t *Task) {
 		s.Attempt = nil
 	}
 }
+
+// FailedReplacement reports whether the attempt of s has the revision, and has failed to replace a task whose node is Down. The restart
+// policy then decides about the next attempt, as if the attempt had taken over.
+func (s *Slot) FailedReplacement(revision uint64) bool {
+	a := s.Attempt
+	return s.Incumbent != nil && s.Incumbent.Movable && a.EndedByItself() && a.Wanted() && a.Revision == revision
+}

@@ -40,8 +40,14 @@ type Task struct {
 	MayRun bool
 	// Unpinned is true if the task must not start on its node, because the pin that it was placed for has ended.
 	Unpinned bool
-	// Kept is true if the node is Down, and the task waits for its return because a pinned volume holds the slot there.
-	Kept bool
+	// Kept is true if the node is Down, and the task can continue when it returns. Movable is true if another node may take the slot
+	// of such a task, because it is neither pinned nor global.
+	Kept, Movable bool
+	// LeavesData is true if a movable task has local volumes, which its successor would lack.
+	LeavesData bool
+	// SilentSince is the time of the last heartbeat of the node, if the node is Unknown and a successor may be prepared for its loss.
+	// Otherwise it is 0.
+	SilentSince int64
 	// Displaced is true if another node gets a cluster volume of the task that only one node can have.
 	Displaced bool
 	// RegistryUnreachable is true if that is why the task was rejected. It then uses no restart attempt.

@@ -48,7 +48,7 @@ func (s *Server) resolve(ctx context.Context, snap *store.Snapshot, f *controlv1
 // passes reports whether the task matches the filter; v is its view.
 func (f taskFilter) passes(snap *store.Snapshot, t *store.Task, v *controlv1.TaskView) bool {
 	return oneOf(t.Service, f.services) && oneOf(t.Node, f.nodes) && hasAddressIn(t, f.networks) &&
-		lookup.IDPasses(t.ID, f.GetIds()) && oneOf(displayedState(t), f.GetDesired()) &&
+		lookup.IDPasses(t.ID, f.GetIds()) && oneOf(displayedState(snap, t), f.GetDesired()) &&
 		lookup.NamePasses(f.GetNames(), taskName(v)) &&
 		(len(f.GetLabels()) == 0 || lookup.LabelsPass(containerLabels(snap, t), f.GetLabels()))
 }

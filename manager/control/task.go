@@ -48,7 +48,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 			continue
 		}
 		v := display.Task(snap, t)
-		if v.Task.Desired = displayedState(t); !f.passes(snap, t, v) {
+		if v.Task.Desired = displayedState(snap, t); !f.passes(snap, t, v) {
 			continue
 		}
 		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
@@ -77,8 +77,10 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 // desired state RUNNING in the store, because package orchestrate needs it. Lists show it
 // as SHUTDOWN, or COMPLETE for a completed task of a job, so that it does not appear among the tasks that
 // should run.
-func displayedState(t *store.Task) taskstate.State {
+func displayedState(snap *store.Snapshot, t *store.Task) taskstate.State {
 	switch {
+	case display.AwaitsNode(snap, t): // as in watchedTask
+		return taskstate.Shutdown
 	case !t.Terminal():
 		return t.Desired
 	case t.Run != 0 && t.Observed == taskstate.Complete:

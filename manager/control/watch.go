@@ -110,7 +110,7 @@ func fullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResp
 	return resp
 }
 
-// watchedTask shows a node plugin that awaits its node as shut down, like the other tasks there. Clients would wait for it.
+// watchedTask shows a global task that awaits its node as shut down. Clients would wait for it.
 func watchedTask(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 	v := display.Task(snap, t)
 	if display.AwaitsNode(snap, t) {

@@ -346,7 +346,7 @@ func (l *leases) tick(now time.Time) (deferred int) {
 			due = append(due, ls)
 		}
 	}
-	if l.massFailureGuard && expiring > 2 && expiring*2 > alive {
+	if l.massFailureGuard && clusterspec.IsMassFailure(expiring, alive) {
 		for _, ls := range due {
 			if !ls.extended {
 				ls.extended = true

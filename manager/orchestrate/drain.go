@@ -86,9 +86,17 @@ func (p *planner) drainProgress(s *plannedSlot) progress {
 		return done
 	case s.Successor.Placed() && !s.Successor.Withdrawn():
 		return inProgress
-	case s.Successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
-		s.Attempt.EndedByItself() && !p.reached(s.Attempt.ObservedAt+drainRetryPause):
+	case s.Successor != nil, p.rollout.Role == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode, !p.mayRetry(s):
 		return postponed
 	}
 	return waiting
+}
+
+// mayRetry reports whether the last attempt of s, if it has failed, allows another successor for a task that leaves its node.
+func (p *planner) mayRetry(s *plannedSlot) bool {
+	if s.FailedReplacement(p.nextRevision(s)) {
+		at, again := p.reader.RestartTime(s.Attempt)
+		return again && p.reached(at)
+	}
+	return s.Incumbent.Movable || !s.Attempt.EndedByItself() || p.reached(s.Attempt.ObservedAt+drainRetryPause)
 }

@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"cmp"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -14,6 +15,7 @@ func (p *planner) planSlot(s *plannedSlot) {
 	switch {
 	case s.Successor != nil:
 		p.handOver(s, plan)
+		p.markSuccessor(s, plan)
 	case s.hasTurn:
 		p.beginHandover(s, plan)
 	case !s.Incumbent.Live():
@@ -35,6 +37,7 @@ func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
 	}
 	revision := p.successorRevision(s)
 	if role != roleIncumbent && (old.Placed() || !old.Live() && p.outdated(s)) { // a task without a node has nothing to lose
+		p.reusePreparation(s)
 		p.create(s, plan, revision, role)
 		return
 	}
@@ -49,7 +52,9 @@ func (p *planner) beginHandover(s *plannedSlot, plan *SlotPlan) {
 // successorRole returns the role of a new task in a handover of s.
 func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
 	switch {
-	case s.evacuates:
+	case s.anticipates:
+		return roleHeld
+	case s.evacuates && !s.Incumbent.Movable:
 		return roleOverlapping
 	case p.rollout.Role != roleOverlapping, !p.Holds, p.CrowdsData == nil, !s.Incumbent.Placed():
 	case p.CrowdsData(s.Incumbent.ID):
@@ -111,24 +116,18 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 	old.Class, s.stopping = slot.Evicted, s.stopping || !old.Node.IsZero()
 }
 
-// giveUpKept makes the kept incumbent of s a lost one, if another node has or takes its successor. That is so after an
-// update that mounts other volumes.
-func (p *planner) giveUpKept(s *plannedSlot) {
-	if old := s.Incumbent; s.Successor != nil || p.prospect(old, p.successorRevision(s)) == HasNode {
-		old.Class, old.StopReason = slot.Lost, absence(p.Nodes[old.Node], true)
-	}
-}
-
 // needsSuccessor reports whether the successor of s is still the one that the slot needs.
 func (p *planner) needsSuccessor(s *plannedSlot) bool {
 	old, next := s.Incumbent, s.Successor
 	switch {
 	case p.overtaken(s):
 		return false
+	case next.Reason == phrase.AwaitsLoss && old.EndedByItself(): // the node has returned, and the restart policy decides
+		return false
 	case !old.Live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
 	case !next.Placed(): // nothing is lost with it, so it must be exactly what the slot would get now
-		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole(s)
+		return (p.due(s) || s.anticipates) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole(s)
 	case old.Live() && next.Held() && !p.mayRelease(s):
 		return false
 	case p.awaitsMinimum(s) && next.CreatedIndex < p.newestUnplaced: // it could hold the room of the task for which it waits
@@ -142,7 +141,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 	case old.Leaves(): // of a drain; it leaves its room to a later task of the service that has no node
 		return next.CreatedIndex >= p.newestUnplaced
 	}
-	return old == s.moved
+	return s.anticipates || old == s.moved
 }
 
 // mayRelease reports whether the service and the node still allow the held successor of s to start. One from before a restore

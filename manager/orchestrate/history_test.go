@@ -60,7 +60,7 @@ func drawHistory(t *rapid.T) *history {
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
 		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, Remembers: true}}
 	h.Prospect = func(task id.ID, revision uint64) Prospect {
-		if h.faults[revision] == taskstate.Pending || revision == 1 && h.task(task).Kept {
+		if h.faults[revision] == taskstate.Pending || revision == 1 && h.task(task).Kept && !h.task(task).Movable {
 			return NoRoom
 		}
 		return HasNode
@@ -104,7 +104,15 @@ func (h *history) plan() bool {
 	for i := range h.Tasks {
 		t := &h.Tasks[i]
 		t.MayRun = t.MayRun && !t.Ended() && !h.Nodes[t.Node].down()
-		t.Kept = h.pinned && t.Revision == 1 && t.Wanted() && !t.Ended() && t.Observed >= taskstate.Starting && h.Nodes[t.Node].down()
+		outlasts := t.Wanted() && !t.Ended() && h.Nodes[t.Node].down() && !h.Service.GetSpec().GetExclusive()
+		pinned := h.pinned && t.Revision == 1
+		t.Kept = outlasts && (t.Observed == taskstate.Running || pinned && t.Observed == taskstate.Starting)
+		t.Movable = t.Kept && !pinned && t.Slot != 0
+		if n := h.Nodes[t.Node]; t.Slot == 0 || pinned || n.State != modelv1.NodeState_NODE_STATE_UNKNOWN {
+			t.SilentSince = 0
+		} else if t.SilentSince == 0 {
+			t.SilentSince = now - suspicionDelay
+		}
 	}
 	r := h.planWithAndWithoutHistory()
 	if len(r.Slots) > 0 || r.Service != nil {

@@ -1,6 +1,14 @@
 package orchestrate
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
 
 func isKept(t *Task) { t.Kept = true }
 
@@ -34,5 +42,94 @@ func TestAKeptTaskHasItsSlotUntilAnotherNodeHasABetterOne(t *testing.T) {
 			tt.nodes = lost
 		}
 		checkHandover(t, tt)
+	}
+}
+
+func isMovable(t *Task)    { t.Kept, t.Movable = true, true }
+func replacesKept(t *Task) { t.Reason = phrase.ReplacesKept }
+
+func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
+	t.Parallel()
+	kept, back, lost := newTask(1, 1, isMovable), newTask(1, 1), nodes(down)
+	pulls, ready := newTask(3, 1, drainSuccessor, replacesKept, isPreparing), newTask(3, 1, drainSuccessor, replacesKept)
+	for _, tt := range []handoverCase{
+		{name: "all slots get a successor at once", svc: svc(2), nodes: lost, tasks: []Task{kept, newTask(2, 2, isMovable)}, want: "1: hold r1; 2: hold r1"},
+		{name: "it follows the update order", svc: svc(1, startsFirst), nodes: lost, tasks: []Task{kept}, want: "1: overlap r1"},
+		{name: "without preparation, the task is lost", svc: svc(1, noPreparation), prospect: NoRoom, nodes: lost, tasks: []Task{kept}, want: "1: make r1, stop 1"},
+		{name: "the task stays during the pull", svc: svc(1), nodes: lost, tasks: []Task{kept, pulls}},
+		{name: "its successor gets a mark", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, isPreparing)}, want: "1: mark 3"},
+		{name: "unless it would lack local data", svc: svc(1), nodes: lost,
+			tasks: []Task{newTask(1, 1, isMovable, func(t *Task) { t.LeavesData = true }), newTask(3, 1, drainSuccessor, isPreparing)}},
+		{name: "one plan ends it and releases the successor", svc: svc(1), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
+		{name: "the last serving task waits for that", svc: svc(2, updating()), nodes: lost,
+			tasks: []Task{kept, pulls, newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2))}},
+		{name: "after its return, it serves during the pull", svc: svc(1), tasks: []Task{back, pulls}},
+		{name: "and then stops first", svc: svc(1), tasks: []Task{back, ready}, want: "1: stop 1"},
+		{name: "it stays if the successor has no node", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, nowhere)}, want: "1: stop 3"},
+		{name: "or was rejected", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, isRejected)}, want: "1: stop 3"},
+		{name: "or has no such reason", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor)}, want: "1: stop 3"},
+		{name: "a global task needs no successor", svc: svc(0, global), nodes: nodes(down, pause, pause), tasks: []Task{newTask(1, 0, isKept)}},
+	} {
+		checkHandover(t, tt)
+	}
+}
+
+func TestTheRestartPolicyDecidesAfterAFailedReplacement(t *testing.T) {
+	t.Parallel()
+	policy := func(p *modelv1.RestartPolicy) func(*modelv1.Service) {
+		return func(s *modelv1.Service) { s.Spec.Restart = p }
+	}
+	failed := func(change ...func(*Task)) []Task {
+		return []Task{newTask(1, 1, isMovable), newTask(3, 1, append([]func(*Task){drainSuccessor, isRejected, observedAgo(10)}, change...)...)}
+	}
+	never := policy(&modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE})
+	twice := policy(&modelv1.RestartPolicy{MaxAttempts: 2})
+	after := func(ends uint64) func(*Task) { return func(t *Task) { t.Memory = &modelv1.SlotMemory{Ends: ends} } }
+	for _, tt := range []handoverCase{
+		{name: "its delay has passed", svc: svc(1), tasks: failed(), want: "1: hold r1, stop 3"},
+		{name: "its delay lasts", svc: svc(1, policy(&modelv1.RestartPolicy{Delay: 60 * second})), tasks: failed()},
+		{name: "it allows no restart", svc: svc(1, never), tasks: failed()},
+		{name: "it has no attempt left", svc: svc(1, twice), tasks: failed(after(2))},
+		{name: "an earlier failure delays nothing", svc: svc(1, never), want: "1: hold r1",
+			tasks: failed(observedAgo(1), func(t *Task) { t.Desired, t.DesiredAt = taskstate.Shutdown, t.ObservedAt })},
+	} {
+		tt.nodes = nodes(down)
+		checkHandover(t, tt)
+	}
+	got := checkHandover(t, handoverCase{name: "it has an attempt left", svc: svc(1, twice), nodes: nodes(down), tasks: failed(after(1)), want: "1: hold r1, stop 3"})
+	if ends := got.Slots[0].Memory.GetEnds(); ends != 2 {
+		t.Errorf("the next successor remembers %d ends, want 2", ends)
+	}
+}
+
+func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
+	t.Parallel()
+	silentFor := func(d time.Duration) func(*Task) { return func(t *Task) { t.SilentSince = epoch.Add(-d).UnixNano() } }
+	awaitsLoss := func(t *Task) { drainSuccessor(t); t.Reason = phrase.AwaitsLoss }
+	suspect, silent := newTask(1, 1, silentFor(5*time.Second)), nodes(unknown)
+	prepared, pulls := newTask(3, 1, awaitsLoss), newTask(3, 1, awaitsLoss, isPreparing)
+	for _, tt := range []handoverCase{
+		{name: "all slots at once", svc: svc(2), nodes: silent, tasks: []Task{suspect, newTask(2, 2, silentFor(5*time.Second))}, want: "1: hold r1; 2: hold r1"},
+		{name: "also under start-first, it does not start", svc: svc(1, startsFirst), nodes: silent, tasks: []Task{suspect}, want: "1: hold r1"},
+		{name: "not while the agent looks for another manager", svc: svc(1), nodes: silent, tasks: []Task{newTask(1, 1, silentFor(3*time.Second))}},
+		{name: "not without preparation", svc: svc(1, noPreparation), nodes: silent, tasks: []Task{suspect}},
+		{name: "not without another node", svc: svc(1), nodes: silent, tasks: []Task{suspect}, with: func(s *Situation) { s.Replaceable = func(id.ID) bool { return false } }},
+		{name: "it gets a mark", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, drainSuccessor)}, want: "1: mark 3"},
+		{name: "the incumbent does not stop for it", svc: svc(1), nodes: silent, tasks: []Task{suspect, prepared}},
+		{name: "a rejection is not repeated", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, awaitsLoss, isRejected, observedAgo(1))}, want: "1: stop 3"},
+		{name: "it ends if the node returns", svc: svc(1), tasks: []Task{newTask(1, 1), prepared}, want: "1: stop 3"},
+		{name: "it does not override the restart delay", svc: svc(1), tasks: []Task{newTask(1, 1, observed(taskstate.Failed), observedAgo(1)), prepared}, want: "1: stop 3"},
+		{name: "it takes over when the node is down", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: take 3, stop 1"},
+		{name: "also from a task that is not kept", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1), pulls}, want: "1: take 3, stop 1"},
+		{name: "or goes on with its pull", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), pulls}, want: "1: mark 3"},
+		{name: "an exclusive one waits for the lease", svc: svc(1, exclusive), nodes: nodes(down), tasks: []Task{newTask(1, 1, mayRun), newTask(3, 1, awaitsLoss, mayRun)}, want: "1: stop 1"},
+		{name: "under start-first, it gives way", svc: svc(1, startsFirst), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: stop 3"},
+	} {
+		checkHandover(t, tt)
+	}
+	got := checkHandover(t, handoverCase{name: "to an overlapping one", svc: svc(1, startsFirst), nodes: nodes(down),
+		tasks: []Task{newTask(1, 1, isMovable), newTask(3, 1, awaitsLoss, stoppedJustNow)}, want: "1: overlap r1"})
+	if got.Nodes[1] != prepared.Node {
+		t.Errorf("the overlapping successor gets node %v, want %v, which has the image", got.Nodes[1], prepared.Node)
 	}
 }

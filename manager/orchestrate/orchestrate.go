@@ -12,7 +12,8 @@
 //
 //   - If its task ended by itself, the restart policy decides about the next one.
 //   - If the node is Down or removed, the task is lost, and the slot gets the next one at once. A node that is
-//     Unknown keeps its tasks. So does a node that is Down, if a pinned volume holds the slot there, see Task.Kept.
+//     Unknown keeps its tasks, and their successors are only prepared, see anticipatesLoss.
+//   - A kept task is not lost while its node is Down. It has the slot until a successor is prepared, see replaceKept.
 //   - A task that is stuck on its node is lost too, unless that would cause an outage or endanger data, see givesUp.
 //
 // All planned work is a handover: an update, a rollback, a move, a drain and a violated constraint. A slot gets its turn,
@@ -52,7 +53,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A TaskUpdate changes the desired state of a task. RUNNING makes a successor the incumbent of its slot.
+// A TaskUpdate changes the desired state of a task. RUNNING makes a successor the incumbent of its slot, and UNSPECIFIED changes
+// only the reason.
 type TaskUpdate struct {
 	Task    id.ID
 	Desired taskstate.State

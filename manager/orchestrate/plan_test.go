@@ -107,7 +107,7 @@ func show(r Result) string {
 	for _, plan := range r.Slots {
 		var parts []string
 		for _, u := range plan.Updates {
-			word := map[taskstate.State]string{taskstate.Running: "take", taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[u.Desired]
+			word := map[taskstate.State]string{0: "mark", taskstate.Running: "take", taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[u.Desired]
 			parts = append(parts, fmt.Sprint(word, " ", u.Task[15]))
 		}
 		if plan.Create != 0 {

@@ -22,8 +22,10 @@ type plannedSlot struct {
 	stopping bool
 	// onFaultyNode is true if a task that has not ended is unresponsive, kept, or on a node with a condition. It only orders the turns.
 	onFaultyNode bool
-	// evacuates is true if the incumbent leaves its node because it is stuck.
+	// evacuates is true if the incumbent leaves its node because it is stuck, or the node is Down.
 	evacuates bool
+	// anticipates is true if the node of the incumbent is silent, and a successor is prepared for its loss.
+	anticipates bool
 
 	// failure is a task that has failed in the update or the move that is in progress, or nil.
 	failure *Task
@@ -71,6 +73,7 @@ func (p *planner) group() {
 func (p *planner) readSlot(s *plannedSlot) {
 	s.Slot = p.reader.Read(s.tasks)
 	p.evacuate(s)
+	p.replaceKept(s)
 	for i := range s.tasks {
 		t := &s.tasks[i]
 		s.onFaultyNode = s.onFaultyNode || t.Class >= slot.Stopping && (t.Unresponsive || t.Kept || p.Nodes[t.Node].Condition != "")

@@ -62,10 +62,7 @@ func (p *planner) classify(t *Task) (slot.Class, string) {
 
 // awaitsReturn reports whether t keeps its slot although its node is Down.
 func (p *planner) awaitsReturn(t *Task) bool {
-	if t.Kept { // a drain does not wait for a node that is Down, unless the minimum of the service may need the task
-		return t.Role == roleIncumbent && (p.leaveReason(t, p.Nodes[t.Node]) == "" || p.protects(t))
-	}
-	return p.OutlastsLoss && t.Observed == taskstate.Running && p.Nodes[t.Node].down()
+	return p.keeps(t) || p.OutlastsLoss && t.Observed == taskstate.Running && p.Nodes[t.Node].down()
 }
 
 // absence returns why a node reports nothing, or "". member is false if n is not part of the cluster.

@@ -51,8 +51,12 @@ func (p *planner) giveTurns() {
 		drains = drains || s.Incumbent.Leaves()
 	}
 	for _, s := range p.wanted {
+		s.anticipates = p.anticipatesLoss(s)
 		if s.Successor != nil && !p.needsSuccessor(s) {
 			s.abandonSuccessor()
+		}
+		if s.anticipates { // it interrupts nothing, so all slots go at once
+			s.hasTurn = s.Successor == nil
 		}
 		if s.evacuates { // as after the loss of a node, all slots go at once
 			s.hasTurn = p.drainProgress(s) == waiting

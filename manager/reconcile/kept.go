@@ -2,11 +2,20 @@ package reconcile
 
 import (
 	"slices"
+	"time"
 
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
+
+// The container of a task can still work while its node is Down, so the task is kept until there is a better one (decision 99).
 
 // HoldingPin returns the pinned volume because of which t keeps its slot while its node is Down, or nil. No other node
 // could take the next task, so a replacement would only stop a container that may still work.
@@ -14,26 +23,85 @@ func HoldingPin(snap *store.Snapshot, t *store.Task) *modelv1.Volume {
 	if !mayOutlastLoss(snap, t) {
 		return nil
 	}
-	var pins []*modelv1.Volume
-	for _, x := range t.Volumes {
-		pins = append(pins, snap.Volume(x)) // nil if the pin has ended
-	}
-	pins = append(pins, NewFollower(snap, snap.Service(t.Service)).Volumes(t.Revision, t.Slot)...) // pins that are newer than t
+	pins := pinsOf(snap, t)
 	if len(pins) == 0 || slices.ContainsFunc(pins, func(v *modelv1.Volume) bool { return idOf(v.GetNode()) != t.Node }) {
 		return nil
 	}
 	return pins[0]
 }
 
-// mayOutlastLoss reports whether t is a started replica whose container may continue while its node is Down.
+// pinsOf returns the pinned volumes that t has got, and newer ones that its slot follows. A pin that has ended is nil.
+func pinsOf(snap *store.Snapshot, t *store.Task) (pins []*modelv1.Volume) {
+	for _, x := range t.Volumes {
+		pins = append(pins, snap.Volume(x))
+	}
+	return append(pins, NewFollower(snap, snap.Service(t.Service)).Volumes(t.Revision, t.Slot)...)
+}
+
+// mayOutlastLoss reports whether t is a started task of a service, and its container may continue while its node is Down.
 func mayOutlastLoss(snap *store.Snapshot, t *store.Task) bool {
 	n := snap.Node(t.Node)
 	switch {
 	case !t.HoldsReplica(), t.Observed < taskstate.Starting, t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
 		return false
-	case t.Slot == 0, t.Run != 0, len(t.ClusterVolumes) > 0, snap.Service(t.Service).GetSpec().GetExclusive():
+	case t.Run != 0, len(t.ClusterVolumes) > 0, snap.Service(t.Service).GetSpec().GetExclusive():
 		return false
 	}
 	// A restored state can be older than the end of t, and than a move of the volume.
 	return n != nil && !hasStopped(n.GetStatus()) && !snap.AwaitsVolumes(n)
+}
+
+// KeptWithoutPin reports whether t, which no pin holds, keeps its slot although its node is Down. It does so until a successor is prepared,
+// and at most until other tasks are orphaned, because the record of t keeps its revision and its addresses in use.
+func KeptWithoutPin(snap *store.Snapshot, t *store.Task, now time.Time) bool {
+	status := snap.Node(t.Node).GetStatus()
+	switch {
+	case status.GetState() != modelv1.NodeState_NODE_STATE_DOWN, !now.Before(keptUntil(status.GetLostSince())):
+		return false
+	case t.Observed != taskstate.Running, sickness.OfTask(status, t.ID).GetProgramEnded():
+		return false
+	}
+	return snap.FeatureLevel() >= featurelevel.Fourth && mayOutlastLoss(snap, t) && len(pinsOf(snap, t)) == 0 // successors need roles
+}
+
+func keptUntil(lostSince int64) time.Time { return time.Unix(0, lostSince).Add(reap.OrphanAfter) }
+
+// addKept sets the fields of planned that tell whether t outlasts the loss of its node.
+func (sp *servicePlanner) addKept(planned *orchestrate.Task, t *store.Task, o *outcome) {
+	switch f := sp.nodes[t.Node]; {
+	case t.Terminal(), f == nil, !f.reap.Down, t.Node == sp.lost: // PreviewLoss asks where the next task would start
+	case HoldingPin(sp.snap, t) != nil:
+		planned.Kept, o.unplaced = true, true // like a task without a node, it depends on each change of a pin
+	case KeptWithoutPin(sp.snap, t, sp.now):
+		planned.Kept, planned.Movable, planned.LeavesData = true, t.Slot != 0, len(LocalVolumes(sp.snap, t)) > 0
+		o.wakeAt(keptUntil(f.reap.LostSince))
+	}
+}
+
+// addSilence sets the field of planned that allows a successor for t while its node is Unknown. A slot with local data gets none, because
+// its next task waits for the node with the data until that node is Down.
+func (sp *servicePlanner) addSilence(planned *orchestrate.Task, t *store.Task, o *outcome) {
+	f := sp.nodes[t.Node]
+	if t.Terminal() || t.Slot == 0 || f == nil || f.silentSince == 0 || len(LocalVolumes(sp.snap, t)) > 0 {
+		return
+	}
+	if sp.hasMassFailure { // the remaining nodes would all pull at once, although the fault is probably in the network
+		o.unplaced = true // so that the return of other nodes causes a new plan
+		return
+	}
+	planned.SilentSince = f.silentSince
+}
+
+// isMassFailure reports whether the guard against mass failures applies to the nodes.
+func isMassFailure(snap *store.Snapshot, nodes map[id.ID]*nodeFacts) bool {
+	silent, alive := 0, 0
+	for _, f := range nodes {
+		if f.reap.Down || f.pending {
+			continue
+		}
+		if alive++; f.reap.LostSince != 0 {
+			silent++
+		}
+	}
+	return !snap.Cluster().GetSpec().GetMassExpiryGuardOff() && clusterspec.IsMassFailure(silent, alive)
 }

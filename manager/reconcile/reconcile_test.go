@@ -370,7 +370,9 @@ func TestGlobalServiceFollowsNodeChanges(t *testing.T) {
 		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
 		tc.node(1, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
 		f.settle(synctest.Wait)
-		tc.wantTasks(1, "running with one node down and one drained", tc.tasks(1, running))
+		tc.wantTasks(1, "kept on the node that is down", tc.tasks(1, onNode(0, running)))
+		tc.wantTasks(0, "running on the drained node", tc.tasks(1, onNode(1, running)))
+		tc.wantTasks(1, "running on the third node", tc.tasks(1, onNode(2, running)))
 		f.up[0] = true
 		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
 		f.settle(synctest.Wait)

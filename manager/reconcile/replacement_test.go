@@ -12,7 +12,9 @@ import (
 
 func TestAReplacementWaitsForTheLostTaskOfANodeThatReturns(t *testing.T) {
 	runCluster(t, 1, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.create(1, 1, nil)
+		tc.create(1, 1, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+			s.Spec.Update = &modelv1.UpdateConfig{NoPrepare: true} // otherwise the task is kept
+		})
 		f.settle(synctest.Wait)
 		f.loseNode(0)
 		f.settleFor(time.Minute)

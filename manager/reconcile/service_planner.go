@@ -400,8 +400,8 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 			TakesOver: update.Desired == taskstate.Running, Interrupted: update.Interrupted}
 		if update.Reason != "" {
 			u.Reason = &update.Reason
-		} else if t.Reason != "" && t.Node.IsZero() {
-			u.Reason = new(string) // the task does not wait for a node now
+		} else if t.Reason != "" && (t.Node.IsZero() || u.GetTakesOver()) {
+			u.Reason = new(string) // the task does not wait for a node or for its slot now
 		}
 		out.Updates = append(out.Updates, u)
 	}

@@ -50,8 +50,9 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	for _, t := range sp.tasks {
 		tasks = append(tasks, sp.planTask(t))
 		tasks[len(tasks)-1].Displaced = sp.displaced(t, o)
-		o.unplaced = o.unplaced || tasks[len(tasks)-1].Kept // like a task without a node, it depends on each change of a pin
-		if t.Run != 0 && t.Observed < taskstate.Starting {  // its node does not check a pin that has ended
+		sp.addKept(&tasks[len(tasks)-1], t, o)
+		sp.addSilence(&tasks[len(tasks)-1], t, o)
+		if t.Run != 0 && t.Observed < taskstate.Starting { // its node does not check a pin that has ended
 			tasks[len(tasks)-1].Unpinned = sp.awaitedPin(t.Revision, t.Slot) != ""
 		}
 	}
@@ -125,9 +126,6 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 		planned.HostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
 	}
 	planned.MayRun = r.snap.MayRun(t)
-	if !t.Terminal() && t.Node != r.lost && r.planNodes[t.Node].State == modelv1.NodeState_NODE_STATE_DOWN { // PreviewLoss asks why no other node takes the slot
-		planned.Kept = HoldingPin(r.snap, t) != nil
-	}
 	if r.hasFaultyNodes {
 		r.addSickness(&planned, t)
 		planned.Stranded = r.isStranded(t)

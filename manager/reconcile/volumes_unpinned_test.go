@@ -56,9 +56,11 @@ func TestANewPinWaitsForTheNodeWithTheData(t *testing.T) {
 		f.up[2] = false
 		tc.edit(1, pinnedTemplate(0, "db"), nil)
 		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
-		tc.wantPending(1, "volume db is on dev02, which is down")
+		synctest.Wait()
+		if got := tc.tasks(1, wanted); len(got) != 2 || !running(got[0]) || got[1].Reason != "volume db is on dev02, which is down" {
+			t.Errorf("tasks %v, want the kept one, and a successor that waits for dev02", got)
+		}
 		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
-		tc.wantPending(1, "volume db is still in use by task ") // the old container has not ended
 		f.up[2] = true
 		f.settle(synctest.Wait)
 		if got := tc.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != 1 {

@@ -70,6 +70,8 @@ type nodeFacts struct {
 	cause modelv1.UnresponsiveTask_Cause
 	// strands is true if the node has been unreachable for so long that its tasks leave.
 	strands bool
+	// silentSince is the time of the last heartbeat of an Unknown node whose daemon has announced nothing, else 0.
+	silentSince int64
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -86,6 +88,9 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	}
 	if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
 		f.pending, f.place.State = true, modelv1.NodeState_NODE_STATE_UNKNOWN
+	}
+	if s := n.GetStatus(); s.GetState() == modelv1.NodeState_NODE_STATE_UNKNOWN && s.GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED {
+		f.silentSince = s.GetLostSince()
 	}
 	name := n.GetSpec().GetName()
 	if name == "" {

@@ -73,7 +73,7 @@ func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]
 	// A task that has ended keeps its desired state until it is replaced, so it names a node that needs one.
 	served := map[id.ID]bool{}
 	for t := range tasks {
-		down := snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN // a node plugin stays there
+		down := snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN // its task is kept
 		if t.Desired <= taskstate.Running && (!down || t.Terminal()) {
 			if !served[t.Node] && runs(t) {
 				running = append(running, t)

@@ -110,7 +110,7 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 		byKey[k].Tasks = append(byKey[k].Tasks, view)
 	}
 	for _, slo := range slots {
-		slo.chooseTask()
+		slo.chooseTask(s)
 		slo.Node = s.NodeByID(slo.Task.GetTask().GetNode())
 		slo.Phase, slo.Wait = slo.phase(s.AsOf), time.Duration(max(0, slo.Task.GetNextAt()-s.AsOf))
 	}
@@ -119,14 +119,18 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 	return slots
 }
 
-// chooseTask reads the tasks, and sets Task and Successor.
-func (s *Slot) chooseTask() {
+// chooseTask reads the tasks, and sets Task and Successor. A slot whose node is down shows the task that is to replace the lost one.
+func (s *Slot) chooseTask(swarm *Swarm) {
 	oldestFirst := slices.Clone(s.Tasks)
 	slices.Reverse(oldestFirst)
 	s.view = slot.ViewOf(s.Service.Spec().GetRestart(), oldestFirst, slot.FromList)
-	if v := &s.view; v.Incumbent != nil && holdsSlot(v.Incumbent) {
+	v := &s.view
+	switch n := swarm.NodeByID(v.Incumbent.GetTask().GetNode()); {
+	case v.Candidate != nil && n != nil && n.Presence == Down:
+		s.Task = v.Candidate
+	case v.Incumbent != nil && holdsSlot(v.Incumbent):
 		s.Task, s.Successor = v.Incumbent, v.Successor
-	} else {
+	default:
 		s.Task = cmp.Or(v.Successor, v.Incumbent, s.Tasks[0])
 	}
 }

@@ -20,7 +20,7 @@ func TestASlotShowsTheEndOfATaskThatStartedFirst(t *testing.T) {
 		}
 		old, crashed := listed(1, taskstate.Shutdown, 1, 20, 21), listed(2, taskstate.Failed, 10, 10, 500)
 		s := &Slot{Service: &Service{}, Tasks: []*controlv1.TaskView{crashed, old}}
-		if s.chooseTask(); s.Task != crashed || s.phase(600) != Failing {
+		if s.chooseTask(&Swarm{}); s.Task != crashed || s.phase(600) != Failing {
 			t.Errorf("%v: got a task in the state %v and the phase %d, want the failed one and Failing", role, s.State(), s.phase(600))
 		}
 	}

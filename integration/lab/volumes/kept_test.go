@@ -10,7 +10,7 @@ import (
 )
 
 // TestAPinnedTaskOutlastsItsSilentDaemon kills the daemon beside a database. Clients must still reach the same container by its
-// host name, until the pin ends.
+// host name, until the pin ends. Tasks that no other node can take must continue too.
 func TestAPinnedTaskOutlastsItsSilentDaemon(t *testing.T) {
 	const (
 		task  = `ctl service ps db --filter desired-state=running --format '{{.ID}} {{.Node}} {{.CurrentState}}'`
@@ -23,6 +23,10 @@ func TestAPinnedTaskOutlastsItsSilentDaemon(t *testing.T) {
 	s.Must("m1", create+`--name db --hostname 'db{{.Task.Slot}}' --mount source=db,target=/data,volume-opt=pin=true `+
 		`alpine sh -c 'echo start >>/data/starts; exec httpd -f -p 0.0.0.0:8080 -h /data'`)
 	s.Must("m1", create+`--name client --constraint node.role==manager alpine sleep 1d`)
+	s.Must("m1", create+`--name bound --constraint node.hostname==w1 alpine sleep 1d`)
+	s.Must("m1", create+`--name each --mode global alpine sleep 1d`)
+	const others = `ctl service ps bound each --filter desired-state=running --format '{{.ID}} {{.CurrentState}}' | cut -d ' ' -f 1,2 | sort`
+	before := s.Must("m1", others)
 	s.Until("m1", fetch, "start\n")
 	first, _, _ := strings.Cut(s.Must("m1", task), " ")
 	wantOneStart := func(when string) {
@@ -48,6 +52,7 @@ func TestAPinnedTaskOutlastsItsSilentDaemon(t *testing.T) {
 	}
 	s.Until("m1", task, first+" w1 Running")
 	wantOneStart("after the return of the node")
+	s.Until("m1", others, before)
 
 	s.Must("w1", `echo former >>/var/lib/skep/volumes/db/_data/starts`)
 	silence()

@@ -58,14 +58,13 @@ func OwnNodeRefusal(snap *store.Snapshot, t *store.Task) string {
 	return g.Refusal(new(schedule.NodeOf(n)))
 }
 
-// AwaitsNode reports whether t runs the node plugin of a CSI driver and its node is down. Unlike other tasks, it keeps its
+// AwaitsNode reports whether t is a running task of a global service, and its node is down. It keeps its
 // desired state then. The service counts that node as left out.
 func AwaitsNode(snap *store.Snapshot, t *store.Task) bool {
-	if t.Slot != 0 || !t.HoldsReplica() || t.Observed != taskstate.Running {
+	if t.Slot != 0 || t.Run != 0 || !t.HoldsReplica() || t.Observed != taskstate.Running {
 		return false
 	}
-	return snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetCsiNode() != "" &&
-		snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
+	return snap.Node(t.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
 }
 
 // A Coverage finds the nodes that global services and jobs leave out. It reads the nodes of its snapshot once, and only if it is

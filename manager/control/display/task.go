@@ -40,7 +40,7 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 		v.NodeName = NodeName(n)
 		v.NodeAddress = cmp.Or(n.GetDescription().GetAddress(), rpc.HostOf(n.GetStatus().GetObservedAddress()))
 		v.UnknownSince = taskstate.UnknownSince(t.Observed, n.GetStatus())
-		v.Task.Reason = cmp.Or(heldReason(snap, t), KeptReason(snap, t), t.Reason)
+		v.Task.Reason = cmp.Or(heldReason(snap, t), KeptReason(snap, t), unpinnedKeptReason(snap, t), t.Reason)
 		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && EndedByReboot(t, reboot) {
 			v.UnknownSince = reboot
 		}
@@ -82,6 +82,18 @@ func KeptReason(snap *store.Snapshot, t *store.Task) string {
 		return ""
 	}
 	return phrase.VolumeOn(v.GetName(), NodeName(n)) + ", which " + phrase.NodeDown + lostFor(snap, n.GetStatus())
+}
+
+// unpinnedKeptReason returns why t, which no pin holds, keeps its slot although its node is down, or "".
+func unpinnedKeptReason(snap *store.Snapshot, t *store.Task) string {
+	if !reconcile.KeptWithoutPin(snap, t, snap.Now()) {
+		return ""
+	}
+	reason := "node " + NodeName(snap.Node(t.Node)) + " is down"
+	if t.Slot == 0 {
+		return reason
+	}
+	return reason + ": the task ends when a replacement is prepared"
 }
 
 // lostFor returns " for 3 minutes", or "" if it is not known since when a node is lost.

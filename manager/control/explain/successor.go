@@ -1,12 +1,15 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -32,10 +35,21 @@ func (e *explainer) serves(t *store.Task) bool {
 	return sickness.OfTask(n.GetStatus(), t.ID) == nil && taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !display.EndedByReboot(t, display.LastReboot(e.snap, n))
 }
 
-// besideIncumbent adds to the reason of t that the task before it serves, if t is such a successor.
+// besideIncumbent adds to the reason of t what the task before it does, if t is a successor. A successor that only awaits the loss of a
+// silent node is not the fault of its slot.
 func (e *explainer) besideIncumbent(t *store.Task, r reason) reason {
 	old := e.incumbent(t)
-	if r.text == "" || !e.serves(old) {
+	switch {
+	case old == nil:
+		return r
+	case t.Reason == phrase.AwaitsLoss && old.HoldsReplica():
+		r = e.reason(old)
+		r.last = "a replacement is assigned to " + e.nodeName(t.Node)
+		return r
+	case reconcile.KeptWithoutPin(e.snap, old, e.snap.Now()):
+		r.last = cmp.Or(r.last, "the old task is on "+e.nodeName(old.Node)+", which is down")
+		return r
+	case r.text == "" || !e.serves(old):
 		return r
 	}
 	state := "waits"

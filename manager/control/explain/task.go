@@ -172,6 +172,9 @@ func (e *explainer) successorStart(t *store.Task, n *modelv1.Node) string {
 	if v := reconcile.HoldingPin(e.snap, t); v != nil {
 		return fmt.Sprintf("volume %s is pinned to that node, so the managers do not replace the task", v.GetName())
 	}
+	if reconcile.KeptWithoutPin(e.snap, t, e.snap.Now()) {
+		return "the container may still run, so the managers keep the task until there is a better one"
+	}
 	if !e.snap.MayRun(t) { // the service is not exclusive, or the container has surely ended
 		return nodefault.LeaseLeft(n.GetStatus(), clusterspec.Lease(e.snap.Cluster().GetSpec()), e.snap.Now())
 	}

@@ -1,0 +1,83 @@
+package orchestrate
+
+import (
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/slot"
+)
+
+// This file has the handover for the loss of a node. The successor is prepared while the node is silent, and takes over when the node is
+// Down and the successor is prepared.
+
+// suspicionDelay is the silence after which a node is probably lost. An agent that has lost only its manager finds another one sooner.
+const suspicionDelay = int64(4 * time.Second)
+
+// anticipatesLoss reports whether s needs a held successor, which pulls its image while the lease of the silent node runs out. The
+// incumbent does not stop for it, see stopIncumbent. An update in progress would count a rejection as its own failure.
+func (p *planner) anticipatesLoss(s *plannedSlot) bool {
+	t := s.Incumbent
+	if !t.Runs() || t.SilentSince == 0 || !p.Holds || p.rollout.Role == roleIncumbent || p.rollout.InProgress || p.due(s) {
+		return false
+	}
+	hasFailed := s.Attempt.EndedByItself() && s.Attempt.ObservedAt >= t.SilentSince
+	return !hasFailed && p.reached(t.SilentSince+suspicionDelay) && (s.Successor.Placed() || p.replaceable(t))
+}
+
+// keeps reports whether the kept task t stays. A service whose successors are not prepared does not wait for a node that is Down.
+// Neither does a drain, unless the minimum of the service may need the task.
+func (p *planner) keeps(t *Task) bool {
+	replacedAtOnce := t.Movable && p.rollout.Role == roleIncumbent
+	return t.Kept && t.Role == roleIncumbent && !replacedAtOnce && (p.leaveReason(t, p.Nodes[t.Node]) == "" || p.protects(t))
+}
+
+// replaceKept makes a movable incumbent leave its node, which is Down. All such slots get their successors at once. If the node returns
+// after the successor has got a node, the handover continues like a drain. Otherwise the incumbent stays.
+func (p *planner) replaceKept(s *plannedSlot) {
+	switch t := s.Incumbent; {
+	case !t.Runs():
+	case t.Movable:
+		s.evacuates, t.StopReason = true, absence(p.Nodes[t.Node], true)
+		p.recovering = p.recovering || s.Successor.Placed()
+	case !t.Leaves() && s.Successor.Placed() && s.Successor.Reason == phrase.ReplacesKept:
+		t.StopReason = "node " + p.Nodes[t.Node].Name + " was down"
+	}
+}
+
+// markSuccessor stores in the reason of a successor that it belongs to the loss of a node. A task that returns with its local data is
+// better than any successor, so that successor gets no mark.
+func (p *planner) markSuccessor(s *plannedSlot, plan *SlotPlan) {
+	old, next := s.Incumbent, s.Successor
+	if !old.Live() || !next.Placed() {
+		return
+	}
+	mark := next.Reason
+	if s.anticipates {
+		mark = phrase.AwaitsLoss
+	} else if old.Movable && !old.LeavesData {
+		mark = phrase.ReplacesKept
+	}
+	if mark != next.Reason {
+		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Reason: mark})
+	}
+}
+
+// reusePreparation asks for the node of an abandoned held successor, which has the image or a part of it. Under start-first, such a
+// successor gives way to an overlapping one when the silent node becomes Down.
+func (p *planner) reusePreparation(s *plannedSlot) {
+	if t := s.Attempt; s.Incumbent.Movable && t != nil && t.Reason == phrase.AwaitsLoss && !t.EndedByItself() {
+		if p.result.Nodes == nil {
+			p.result.Nodes = make(map[uint64]id.ID)
+		}
+		p.result.Nodes[s.number] = t.Node
+	}
+}
+
+// giveUpKept makes the kept incumbent of s a lost one, if another node has or takes its successor. With a pin, that is so
+// only after an update that mounts other volumes.
+func (p *planner) giveUpKept(s *plannedSlot) {
+	if old := s.Incumbent; s.Successor != nil || p.prospect(old, p.successorRevision(s)) == HasNode {
+		old.Class, old.StopReason = slot.Lost, absence(p.Nodes[old.Node], true)
+	}
+}
