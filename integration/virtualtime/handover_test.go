@@ -235,3 +235,44 @@ func TestAContinuedUpdateMonitorsTheSlotThatFailed(t *testing.T) {
 		})
 	}
 }
+
+func TestAFailoverDoesNotWaitForAPullOfFourSeconds(t *testing.T) {
+	for name, exclusive := range map[string]bool{"ordinary": false, "exclusive": true} {
+		t.Run(name, func(t *testing.T) {
+			inJudgedSwarm(t, 2, func(_ *testing.T, s judgedSwarm) {
+				spec := replicated("web", 1)
+				spec.Exclusive = exclusive
+				s.m.createFrom(spec, template("app:1"))
+				s.awaitServing(1, 1)
+				lost := busyWorker(s.ws)
+				for _, w := range s.ws {
+					w.containers.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{PrepareDelay: 4 * time.Second} })
+				}
+				lost.cutPower()
+				old := s.m.tasks("web", isRunning)[0].GetTask()
+				s.c.until(time.Minute, "the slot free", func() bool {
+					t := s.state().Task(storedID(old.GetId()))
+					return nodeState(s.state(), t.Node) == down && !s.state().MayRun(t)
+				})
+				s.c.until(time.Second, "the replacement running", func() bool {
+					return slices.ContainsFunc(s.ws, func(w *host) bool { return w != lost && len(w.containers.Running()) == 1 })
+				})
+			})
+		})
+	}
+}
+
+func TestATaskThatReturnsServesDuringThePullOfItsReplacement(t *testing.T) {
+	inJudgedSwarm(t, 2, func(_ *testing.T, s judgedSwarm) {
+		s.m.createFrom(replicated("web", 1), template("app:slow"))
+		s.awaitServing(1, 1)
+		w := busyWorker(s.ws)
+		old := w.containers.Running()
+		s.c.net.isolate(w.addr, true)
+		s.c.throughout(12*time.Second, "the old container running", func() bool { return slices.Equal(w.containers.Running(), old) })
+		s.checkExplains(w.name + ", which is down")
+		s.c.net.isolate(w.addr, false)
+		s.c.throughout(10*time.Second, "the old container running", func() bool { return slices.Equal(w.containers.Running(), old) })
+		s.c.until(10*time.Second, "only the replacement running", func() bool { return len(w.containers.Running()) == 0 && s.c.runningContainers() == 1 })
+	})
+}

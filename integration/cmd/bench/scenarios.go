@@ -86,6 +86,8 @@ var scenarios = []scenario{
 		leaderDark: atMost(1), worstOf + leaderDark: atMost(2.5), leaderDark + againstBase: none}},
 	{name: "exclusive", managers: 3, agents: 2, kind: labHosts, setup: hosts, measure: exclusive, rows: map[string]target{
 		"host cut off: successor runs": atMost(18)}},
+	{name: "failover-pull", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: failoverWithPull, rows: map[string]target{
+		downToRunning: none, releasedToRunning: none, lossAgainstUpdate: atMost(1.5)}},
 	{name: "balance", managers: 1, agents: 10, replicas: 100, kind: lightAgents, setup: managers, measure: balance, rows: map[string]target{
 		restartedBy + "service balance": atMost(10), restartedBy + "service update --force": none}},
 	{name: "containers", managers: 1, agents: 2, replicas: 100, kind: labHosts, setup: hosts, measure: containers, rows: map[string]target{
