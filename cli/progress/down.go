@@ -38,7 +38,7 @@ func (v *View) withOutage(fault error) error {
 		returns := paused && (fallsBack || startsFormer)
 		if t.Wanted() && taskstate.Withdrawn(t.Observed, t.Readiness) {
 			problem = formatter.ServiceWithdrawn
-		} else if t.Wanted() && (taskstate.Available(t.Observed, t.Readiness) || returns) {
+		} else if serves(view) || t.Wanted() && returns && view.GetUnknownSince() == 0 {
 			return fault
 		}
 	}

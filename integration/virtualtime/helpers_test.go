@@ -196,6 +196,9 @@ func isRunning(t *taskView) bool {
 
 func every(*taskView) bool { return true }
 
+// wasReleased is false for a successor that was only prepared.
+func wasReleased(t *taskView) bool { return t.GetTask().GetRole() != modelv1.TaskRole_TASK_ROLE_HELD }
+
 // on returns a filter for the tasks of a host.
 func on(h *host) func(*taskView) bool {
 	return func(t *taskView) bool { return string(t.GetTask().GetNode()) == string(h.id.Bytes()) }

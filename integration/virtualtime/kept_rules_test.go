@@ -85,11 +85,12 @@ func isWantedOnLostNode(t *taskView) bool {
 	return t.GetTask().GetDesired() == running && t.GetUnknownSince() != 0
 }
 
-// mustOutlastLoss reports whether t has the slot of a service, its node is down, and nothing but a successor can end t.
+// mustOutlastLoss reports whether t has the slot of a service, its node is down, and nothing but a successor can end t. An update can end an
+// outdated task.
 func (j *judge) mustOutlastLoss(after *store.Snapshot, t *store.Task) bool {
 	isExempt := func(s *store.Snapshot) bool {
 		o := s.Task(t.ID)
-		return o == nil || o.Observed != running || o.Role != modelv1.TaskRole_TASK_ROLE_INCUMBENT || shutsDown(s.Node(t.Node)) || mustLeave(s, o)
+		return o == nil || o.Revision != s.Service(t.Service).GetTarget() || o.Observed != running || o.Role != modelv1.TaskRole_TASK_ROLE_INCUMBENT || shutsDown(s.Node(t.Node)) || mustLeave(s, o)
 	}
 	isSilent := nodeState(after, t.Node) == down && after.Node(t.Node).GetStatus().GetFarewell() != modelv1.Farewell_FAREWELL_LEAVING
 	return isSilent && !after.Service(t.Service).GetSpec().GetExclusive() && !isExempt(after) && !j.recently(isExempt)

@@ -40,7 +40,7 @@ func TestTasksOfUnreachableHostAreReplacedAfterLease(t *testing.T) {
 		c.net.isolate(unreachable.addr, true)
 
 		c.throughout(lease-oldestHeartbeat-leaderTick, "six tasks, none replaced", func() bool {
-			return len(m.tasks("web", every)) == 6
+			return len(m.tasks("web", wasReleased)) == 6
 		})
 		if m.state(unreachable) != unknown {
 			t.Errorf("the unreachable node is %v before the end of its lease, want unknown", m.state(unreachable))
@@ -109,7 +109,7 @@ func TestAnAgentThatRestartsWithinItsLeaseKeepsItsTasks(t *testing.T) {
 		ws[0].start()
 		c.until(3*time.Second, "every task reported as running", func() bool { return len(m.tasks("web", isRunning)) == 4 })
 		time.Sleep(2 * lease)
-		if after := ids(m.tasks("web", every)); !slices.Equal(before, after) {
+		if after := ids(m.tasks("web", wasReleased)); !slices.Equal(before, after) {
 			t.Errorf("tasks %v after the restart, want %v", after, before)
 		}
 		for _, task := range ws[0].containers.Tasks() {

@@ -52,10 +52,6 @@ func Lease(s *modelv1.ClusterSpec) time.Duration {
 	return cmp.Or(time.Duration(s.GetLease()), DefaultLease)
 }
 
-// IsMassFailure reports whether so many of the nodes that are not Down are silent that the cause is probably the network or the
-// managers.
-func IsMassFailure(silent, nodes int) bool { return silent > 2 && 2*silent > nodes }
-
 // ExclusiveGrace returns the time between the stop signal and the kill for the containers of exclusive services
 // when the lease of their node ends.
 func ExclusiveGrace(s *modelv1.ClusterSpec) time.Duration {

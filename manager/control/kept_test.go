@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -69,7 +69,7 @@ func TestTheViewsNameTheLostNodeOfATaskWithoutAPin(t *testing.T) {
 			}
 		}
 
-		w.Observe(home, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: w.snapshot().Now().Add(-5 * time.Second).UnixNano()})
+		w.Observe(home, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: w.snapshot().Now().UnixNano(), Message: phrase.Silence(false, false)})
 		w.Settle(nil)
 		explains("no contact with its node "+name, "a replacement is assigned to ")
 

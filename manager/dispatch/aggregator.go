@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/exclusive"
 	"github.com/skep-project/skep/manager/store"
@@ -91,6 +92,7 @@ func newAggregator(cfg Config) *aggregator {
 func (agg *aggregator) applySettings(snap *store.Snapshot) {
 	spec := snap.Cluster().GetSpec()
 	agg.leases.leaseTicks = ticks(orDefault(spec.GetLease(), defaultLease))
+	agg.leases.lateTicks = lateTicks(clusterspec.Heartbeat(spec))
 	agg.leases.massFailureGuard = !spec.GetMassExpiryGuardOff()
 	agg.cluster = snap.Cluster()
 	// This version of the cluster can wait for nodes whose removal the watch has not delivered yet.

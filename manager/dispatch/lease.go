@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -131,7 +132,9 @@ type leases struct {
 	dirty map[id.ID]struct{}
 	// leaseTicks is the lease and graceTicks is restartGrace, both in ticks.
 	leaseTicks, graceTicks int
-	massFailureGuard       bool
+	// lateTicks is the silence after which a node has missed a heartbeat.
+	lateTicks        int
+	massFailureGuard bool
 	// conditionsEnabled is true if the nodes' conditions are stored.
 	conditionsEnabled bool
 }
@@ -142,6 +145,7 @@ func newLeases(full time.Duration, guard bool) *leases {
 		dirty:            make(map[id.ID]struct{}),
 		leaseTicks:       ticks(full),
 		graceTicks:       ticks(restartGrace),
+		lateTicks:        lateTicks(clusterspec.DefaultHeartbeat),
 		massFailureGuard: guard,
 	}
 }
@@ -150,6 +154,9 @@ func newLeases(full time.Duration, guard bool) *leases {
 func ticks(d time.Duration) int {
 	return max(1, int((d+leaseTick-1)/leaseTick))
 }
+
+// lateTicks allows a heartbeat to be a quarter of its interval late.
+func lateTicks(heartbeat time.Duration) int { return ticks(heartbeat + heartbeat/4) }
 
 // add adds a node when this manager starts to lead, or when the node's record is
 // created. The node gets a full lease.
@@ -192,13 +199,18 @@ func (l *leases) scheduleCheck(ls *lease) { l.nextCheck = min(l.nextCheck, ls.du
 // a new message.
 func (l *lease) due() int {
 	at := l.lastHeartbeat + l.allowedTicks
-	if l.state == modelv1.NodeState_NODE_STATE_READY {
+	if l.awaitsHalfLease() {
 		at = l.lastHeartbeat + l.allowedTicks/2 + 1
 	}
 	for _, c := range l.changes {
 		at = min(at, c.tick+conditionTicks)
 	}
 	return at
+}
+
+// awaitsHalfLease reports whether the status changes when the node has been silent for half its lease.
+func (l *lease) awaitsHalfLease() bool {
+	return l.state == modelv1.NodeState_NODE_STATE_READY || l.status.GetMessage() == phrase.SessionBroken
 }
 
 // stalled reports whether the node has opened sessions for a whole lease without sending
@@ -298,7 +310,7 @@ func (l *leases) updateClock(ls *lease, r livenessReport) {
 func (l *leases) endSession(ls *lease, r livenessReport, now time.Time) {
 	ls.live, ls.endedSession = false, r.session
 	status := cloneStatus(ls.status)
-	status.State, status.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "session broken"
+	status.State, status.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, phrase.SessionBroken
 	status.LostSince = now.Add(-r.age).UnixNano()
 	// If the session breaks while the host shuts down, its tasks still must not get new connections.
 	status.Boot, status.Session, status.Farewell = r.boot, r.session, cmp.Or(r.farewell, r.announced())
@@ -329,8 +341,8 @@ func (l *leases) tick(now time.Time) (deferred int) {
 	if l.tickCount < l.nextCheck {
 		return 0
 	}
-	var due []*lease
-	expiring, alive := 0, 0
+	var expiring, due []*lease
+	late, alive := 0, 0
 	for _, ls := range l.nodes {
 		if ls.state == modelv1.NodeState_NODE_STATE_DOWN {
 			continue
@@ -339,14 +351,19 @@ func (l *leases) tick(now time.Time) (deferred int) {
 		l.applyLastingConditions(ls)
 		unheard := l.tickCount - ls.lastHeartbeat
 		if unheard*2 > ls.allowedTicks { // the first tick may follow the heartbeat at once
-			expiring++
-			l.markUnknown(ls, now)
+			expiring = append(expiring, ls)
+		}
+		if unheard > l.lateTicks {
+			late++
 		}
 		if unheard >= ls.allowedTicks && l.tickCount >= max(ls.aliveUntil, ls.claimedUntil) {
 			due = append(due, ls)
 		}
 	}
-	if l.massFailureGuard && clusterspec.IsMassFailure(expiring, alive) {
+	for _, ls := range expiring { // nodes that fail together reach half their lease up to one heartbeat apart, but all are late
+		l.markUnknown(ls, now, l.isMassFailure(late, alive))
+	}
+	if l.isMassFailure(len(expiring), alive) {
 		for _, ls := range due {
 			if !ls.extended {
 				ls.extended = true
@@ -364,6 +381,11 @@ func (l *leases) tick(now time.Time) (deferred int) {
 	return deferred
 }
 
+// isMassFailure reports whether the guard applies if so many of the nodes that are not Down are silent.
+func (l *leases) isMassFailure(silent, alive int) bool {
+	return l.massFailureGuard && silent > 2 && silent*2 > alive
+}
+
 // updateNextCheck sets the tick of the next check.
 func (l *leases) updateNextCheck() {
 	l.nextCheck = math.MaxInt
@@ -374,14 +396,16 @@ func (l *leases) updateNextCheck() {
 	}
 }
 
-// markUnknown changes a silent node from Ready to Unknown.
-func (l *leases) markUnknown(ls *lease, now time.Time) {
-	if ls.state != modelv1.NodeState_NODE_STATE_READY {
+// markUnknown records that a node has been silent for half its lease. The message tells the planner whether to prepare replacements.
+func (l *leases) markUnknown(ls *lease, now time.Time, inMassFailure bool) {
+	if !ls.awaitsHalfLease() {
 		return
 	}
-	s := cloneStatus(ls.status)
-	s.State, s.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "no heartbeat"
-	s.LostSince = now.Add(-l.sinceHeartbeat(ls)).UnixNano()
+	s, wasReady := cloneStatus(ls.status), ls.state == modelv1.NodeState_NODE_STATE_READY
+	s.State, s.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, phrase.Silence(!wasReady, inMassFailure)
+	if wasReady {
+		s.LostSince = now.Add(-l.sinceHeartbeat(ls)).UnixNano()
+	}
 	l.set(ls, s)
 }
 

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -300,6 +301,47 @@ func TestTheMassFailureGuardAddsOneLease(t *testing.T) {
 	}
 	if l.stateOf(1) != down || l.stateOf(4) != ready {
 		t.Errorf("states after the second lease = %v, %v, want DOWN and READY", l.stateOf(1), l.stateOf(4))
+	}
+}
+
+func TestANodeIsProbablyLostAfterHalfALeaseUnlessMostNodesFailWithIt(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name           string
+		failing        byte
+		sessionsBreak  bool
+		isProbablyLost bool
+	}{
+		{name: "two of five", failing: 2, isProbablyLost: true},
+		{name: "two of five, whose sessions break", failing: 2, sessionsBreak: true, isProbablyLost: true},
+		{name: "three of five", failing: 3},
+		{name: "three of five, whose sessions break", failing: 3, sessionsBreak: true},
+	} {
+		l := leasesOf(5)
+		for n := byte(1); n <= 5; n++ { // the first nodes reach half their lease at different ticks
+			l.handle(heartbeatOf(n, 1), epoch)
+			if n < 3 {
+				l.tickN(3, epoch)
+			}
+		}
+		for n := byte(1); n <= tt.failing && tt.sessionsBreak; n++ {
+			end := heartbeatOf(n, 1)
+			end.ended = true
+			if l.handle(end, epoch); phrase.IsProbablyLost(l.nodes[nodeN(n)].status.GetMessage()) {
+				t.Errorf("%s: node %d is probably lost as soon as its session breaks", tt.name, n)
+			}
+		}
+		for range ticks(6 * time.Second) {
+			l.tick(epoch)
+			for n := tt.failing + 1; n <= 5; n++ {
+				l.handle(heartbeatOf(n, 1), epoch)
+			}
+		}
+		for n := byte(1); n <= tt.failing; n++ {
+			if s := l.nodes[nodeN(n)].status; s.GetState() != unknown || phrase.IsProbablyLost(s.GetMessage()) != tt.isProbablyLost {
+				t.Errorf("%s: node %d has the status %v, want UNKNOWN and probably lost: %v", tt.name, n, s, tt.isProbablyLost)
+			}
+		}
 	}
 }
 

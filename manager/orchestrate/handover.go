@@ -3,7 +3,6 @@ package orchestrate
 import (
 	"cmp"
 
-	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -120,9 +119,7 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 func (p *planner) needsSuccessor(s *plannedSlot) bool {
 	old, next := s.Incumbent, s.Successor
 	switch {
-	case p.overtaken(s):
-		return false
-	case next.Reason == phrase.AwaitsLoss && old.EndedByItself(): // the node has returned, and the restart policy decides
+	case p.overtaken(s), p.outlivesLoss(s):
 		return false
 	case !old.Live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
@@ -136,7 +133,7 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 		return true
 	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false
-	case !old.Live(), next.Available(): // the slot has nothing better
+	case !old.Live(), old.Movable, next.Available(): // the slot has nothing better
 		return true
 	case old.Leaves(): // of a drain; it leaves its room to a later task of the service that has no node
 		return next.CreatedIndex >= p.newestUnplaced

@@ -111,7 +111,7 @@ func (h *history) plan() bool {
 		if n := h.Nodes[t.Node]; t.Slot == 0 || pinned || n.State != modelv1.NodeState_NODE_STATE_UNKNOWN {
 			t.SilentSince = 0
 		} else if t.SilentSince == 0 {
-			t.SilentSince = now - suspicionDelay
+			t.SilentSince = now
 		}
 	}
 	r := h.planWithAndWithoutHistory()
@@ -176,7 +176,10 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 	n := h.Nodes[t.Node]
 	switch {
 	case u.Desired == taskstate.Shutdown && t.Kept && t.Role == roleIncumbent && !n.drained():
-		if !beside(h.isPrepared) {
+		isOutdated := func(o Task) bool {
+			return t.Movable && o.Wanted() && !o.Node.IsZero() && o.Revision != h.Service.GetTarget()
+		}
+		if !beside(h.isPrepared) && (t.Revision == h.Service.GetTarget() || !beside(isOutdated)) {
 			h.t.Fatalf("the kept task %+v stops without a prepared successor", t)
 		}
 	case u.Desired == taskstate.Running && t.Held():

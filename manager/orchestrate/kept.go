@@ -1,8 +1,6 @@
 package orchestrate
 
 import (
-	"time"
-
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/slot"
@@ -10,9 +8,6 @@ import (
 
 // This file has the handover for the loss of a node. The successor is prepared while the node is silent, and takes over when the node is
 // Down and the successor is prepared.
-
-// suspicionDelay is the silence after which a node is probably lost. An agent that has lost only its manager finds another one sooner.
-const suspicionDelay = int64(4 * time.Second)
 
 // anticipatesLoss reports whether s needs a held successor, which pulls its image while the lease of the silent node runs out. The
 // incumbent does not stop for it, see stopIncumbent. An update in progress would count a rejection as its own failure.
@@ -22,7 +17,7 @@ func (p *planner) anticipatesLoss(s *plannedSlot) bool {
 		return false
 	}
 	hasFailed := s.Attempt.EndedByItself() && s.Attempt.ObservedAt >= t.SilentSince
-	return !hasFailed && p.reached(t.SilentSince+suspicionDelay) && (s.Successor.Placed() || p.replaceable(t))
+	return !hasFailed && (s.Successor.Placed() || p.replaceable(t))
 }
 
 // keeps reports whether the kept task t stays. A service whose successors are not prepared does not wait for a node that is Down.
@@ -33,29 +28,68 @@ func (p *planner) keeps(t *Task) bool {
 }
 
 // replaceKept makes a movable incumbent leave its node, which is Down. All such slots get their successors at once. If the node returns
-// after the successor has got a node, the handover continues like a drain. Otherwise the incumbent stays.
+// after the successor has got a node, the handover continues like a drain. Otherwise the incumbent stays. It also stays if the successor
+// would start without its local data.
 func (p *planner) replaceKept(s *plannedSlot) {
 	switch t := s.Incumbent; {
 	case !t.Runs():
 	case t.Movable:
 		s.evacuates, t.StopReason = true, absence(p.Nodes[t.Node], true)
-		p.recovering = p.recovering || s.Successor.Placed()
-	case !t.Leaves() && s.Successor.Placed() && s.Successor.Reason == phrase.ReplacesKept:
+	case !t.Leaves() && s.Successor.Placed() && s.Successor.Reason == phrase.ReplacesKept && (!s.Successor.LacksData || s.Successor.Available()):
 		t.StopReason = "node " + p.Nodes[t.Node].Name + " was down"
 	}
 }
 
-// markSuccessor stores in the reason of a successor that it belongs to the loss of a node. A task that returns with its local data is
-// better than any successor, so that successor gets no mark.
+// yieldToUpdate frees the place of the successor of a movable incumbent, if that successor is outdated and not prepared. A slot has only
+// one successor, and the update can be the repair of a replacement that never becomes ready. The successor takes over if it still has
+// the best revision for the slot.
+func (p *planner) yieldToUpdate(s *plannedSlot) {
+	switch next := s.Successor; {
+	case !p.outdated(s), !next.Placed(), next.Revision == p.svc.GetTarget(), p.prepared(next):
+	case next.Revision == p.nextRevision(s):
+		p.giveUpKept(s)
+	default:
+		s.abandonSuccessor()
+	}
+}
+
+// awaitsReplacement reports whether s has a movable incumbent. The slot then counts as lost, and its successor as its next task.
+func (s *plannedSlot) awaitsReplacement() bool { return s.Incumbent.Live() && s.Incumbent.Movable }
+
+// countReplacement gives the successor of a movable incumbent the priority that the next incumbent of a lost slot has.
+func (p *planner) countReplacement(s *plannedSlot) {
+	switch next := s.Successor; {
+	case next == nil:
+		p.recovering = p.recovering || !s.FailedReplacement(p.nextRevision(s))
+	case !next.Placed():
+		p.newestUnplaced = max(p.newestUnplaced, next.CreatedIndex)
+	case !next.Withdrawn():
+		p.recovering = true
+	}
+}
+
+// outlivesLoss reports whether the successor of s was made for the loss of a node, and would now be worse than none.
+func (p *planner) outlivesLoss(s *plannedSlot) bool {
+	switch old, next := s.Incumbent, s.Successor; {
+	case next.Reason == phrase.AwaitsLoss:
+		isSilentToo := !s.anticipates && !p.Nodes[next.Node].ready()
+		return isSilentToo || old.EndedByItself() // after the return of the node, the restart policy decides
+	case next.LacksData:
+		return old.Live() && !old.Movable && !next.Available()
+	}
+	return false
+}
+
+// markSuccessor stores in the reason of a successor that it belongs to the loss of a node.
 func (p *planner) markSuccessor(s *plannedSlot, plan *SlotPlan) {
-	old, next := s.Incumbent, s.Successor
-	if !old.Live() || !next.Placed() {
+	next := s.Successor
+	if !next.Placed() {
 		return
 	}
 	mark := next.Reason
 	if s.anticipates {
 		mark = phrase.AwaitsLoss
-	} else if old.Movable && !old.LeavesData {
+	} else if s.awaitsReplacement() {
 		mark = phrase.ReplacesKept
 	}
 	if mark != next.Reason {

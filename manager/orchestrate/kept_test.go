@@ -46,6 +46,7 @@ func TestAKeptTaskHasItsSlotUntilAnotherNodeHasABetterOne(t *testing.T) {
 }
 
 func isMovable(t *Task)    { t.Kept, t.Movable = true, true }
+func lacksData(t *Task)    { t.LacksData = true }
 func replacesKept(t *Task) { t.Reason = phrase.ReplacesKept }
 
 func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
@@ -58,15 +59,18 @@ func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
 		{name: "without preparation, the task is lost", svc: svc(1, noPreparation), prospect: NoRoom, nodes: lost, tasks: []Task{kept}, want: "1: make r1, stop 1"},
 		{name: "the task stays during the pull", svc: svc(1), nodes: lost, tasks: []Task{kept, pulls}},
 		{name: "its successor gets a mark", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, isPreparing)}, want: "1: mark 3"},
-		{name: "unless it would lack local data", svc: svc(1), nodes: lost,
-			tasks: []Task{newTask(1, 1, isMovable, func(t *Task) { t.LeavesData = true }), newTask(3, 1, drainSuccessor, isPreparing)}},
 		{name: "one plan ends it and releases the successor", svc: svc(1), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
-		{name: "the last serving task waits for that", svc: svc(2, updating()), nodes: lost,
-			tasks: []Task{kept, pulls, newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2))}},
+		{name: "the last serving task waits for that", svc: svc(2, updating(), proven), nodes: lost,
+			tasks: []Task{kept, newTask(3, 1, heldSuccessor, on(3), replacesKept, isPreparing), newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2))}},
+		{name: "also before the successor exists", svc: svc(2, updating()), nodes: lost, want: "1: hold r1",
+			tasks: []Task{kept, newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2))}},
+		{name: "an update does not wait for a successor of the old revision", svc: svc(1, updating()), nodes: lost, tasks: []Task{kept, pulls}, want: "1: take 3, stop 1"},
 		{name: "after its return, it serves during the pull", svc: svc(1), tasks: []Task{back, pulls}},
 		{name: "and then stops first", svc: svc(1), tasks: []Task{back, ready}, want: "1: stop 1"},
 		{name: "it stays if the successor has no node", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, nowhere)}, want: "1: stop 3"},
 		{name: "or was rejected", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, isRejected)}, want: "1: stop 3"},
+		{name: "or lacks its data", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
+		{name: "also in an update", svc: svc(1, updating()), tasks: []Task{back, newTask(3, 1, heldSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
 		{name: "or has no such reason", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor)}, want: "1: stop 3"},
 		{name: "a global task needs no successor", svc: svc(0, global), nodes: nodes(down, pause, pause), tasks: []Task{newTask(1, 0, isKept)}},
 	} {
@@ -104,14 +108,13 @@ func TestTheRestartPolicyDecidesAfterAFailedReplacement(t *testing.T) {
 
 func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 	t.Parallel()
-	silentFor := func(d time.Duration) func(*Task) { return func(t *Task) { t.SilentSince = epoch.Add(-d).UnixNano() } }
+	isSilent := func(t *Task) { t.SilentSince = epoch.Add(-5 * time.Second).UnixNano() }
 	awaitsLoss := func(t *Task) { drainSuccessor(t); t.Reason = phrase.AwaitsLoss }
-	suspect, silent := newTask(1, 1, silentFor(5*time.Second)), nodes(unknown)
+	suspect, silent := newTask(1, 1, isSilent), nodes(unknown)
 	prepared, pulls := newTask(3, 1, awaitsLoss), newTask(3, 1, awaitsLoss, isPreparing)
 	for _, tt := range []handoverCase{
-		{name: "all slots at once", svc: svc(2), nodes: silent, tasks: []Task{suspect, newTask(2, 2, silentFor(5*time.Second))}, want: "1: hold r1; 2: hold r1"},
+		{name: "all slots at once", svc: svc(2), nodes: silent, tasks: []Task{suspect, newTask(2, 2, isSilent)}, want: "1: hold r1; 2: hold r1"},
 		{name: "also under start-first, it does not start", svc: svc(1, startsFirst), nodes: silent, tasks: []Task{suspect}, want: "1: hold r1"},
-		{name: "not while the agent looks for another manager", svc: svc(1), nodes: silent, tasks: []Task{newTask(1, 1, silentFor(3*time.Second))}},
 		{name: "not without preparation", svc: svc(1, noPreparation), nodes: silent, tasks: []Task{suspect}},
 		{name: "not without another node", svc: svc(1), nodes: silent, tasks: []Task{suspect}, with: func(s *Situation) { s.Replaceable = func(id.ID) bool { return false } }},
 		{name: "it gets a mark", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, drainSuccessor)}, want: "1: mark 3"},
@@ -121,6 +124,7 @@ func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 		{name: "it does not override the restart delay", svc: svc(1), tasks: []Task{newTask(1, 1, observed(taskstate.Failed), observedAgo(1)), prepared}, want: "1: stop 3"},
 		{name: "it takes over when the node is down", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: take 3, stop 1"},
 		{name: "also from a task that is not kept", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1), pulls}, want: "1: take 3, stop 1"},
+		{name: "unless its own node is silent too", svc: svc(1), nodes: nodes(down, unknown, unknown), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: stop 3"},
 		{name: "or goes on with its pull", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), pulls}, want: "1: mark 3"},
 		{name: "an exclusive one waits for the lease", svc: svc(1, exclusive), nodes: nodes(down), tasks: []Task{newTask(1, 1, mayRun), newTask(3, 1, awaitsLoss, mayRun)}, want: "1: stop 1"},
 		{name: "under start-first, it gives way", svc: svc(1, startsFirst), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: stop 3"},

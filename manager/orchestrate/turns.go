@@ -25,6 +25,9 @@ func (p *planner) giveTurns() {
 	drains := false
 	for _, s := range p.wanted {
 		switch t := s.Incumbent; {
+		case s.awaitsReplacement():
+			p.countReplacement(s)
+			p.yieldToUpdate(s)
 		case p.serves(t):
 			p.serving++
 			if p.minimum() > 0 && !p.counts(t) {

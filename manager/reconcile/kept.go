@@ -4,9 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -54,11 +53,13 @@ func mayOutlastLoss(snap *store.Snapshot, t *store.Task) bool {
 // KeptWithoutPin reports whether t, which no pin holds, keeps its slot although its node is Down. It does so until a successor is prepared,
 // and at most until other tasks are orphaned, because the record of t keeps its revision and its addresses in use.
 func KeptWithoutPin(snap *store.Snapshot, t *store.Task, now time.Time) bool {
-	status := snap.Node(t.Node).GetStatus()
+	status, svc := snap.Node(t.Node).GetStatus(), snap.Service(t.Service)
 	switch {
 	case status.GetState() != modelv1.NodeState_NODE_STATE_DOWN, !now.Before(keptUntil(status.GetLostSince())):
 		return false
 	case t.Observed != taskstate.Running, sickness.OfTask(status, t.ID).GetProgramEnded():
+		return false
+	case t.Slot == 0 && t.Revision != svc.GetCurrent() && t.Revision != svc.GetTarget(): // an update has skipped its node
 		return false
 	}
 	return snap.FeatureLevel() >= featurelevel.Fourth && mayOutlastLoss(snap, t) && len(pinsOf(snap, t)) == 0 // successors need roles
@@ -68,40 +69,23 @@ func keptUntil(lostSince int64) time.Time { return time.Unix(0, lostSince).Add(r
 
 // addKept sets the fields of planned that tell whether t outlasts the loss of its node.
 func (sp *servicePlanner) addKept(planned *orchestrate.Task, t *store.Task, o *outcome) {
+	planned.LacksData = t.Reason == phrase.ReplacesKept && len(LocalVolumes(sp.snap, t)) > 0
 	switch f := sp.nodes[t.Node]; {
 	case t.Terminal(), f == nil, !f.reap.Down, t.Node == sp.lost: // PreviewLoss asks where the next task would start
 	case HoldingPin(sp.snap, t) != nil:
 		planned.Kept, o.unplaced = true, true // like a task without a node, it depends on each change of a pin
 	case KeptWithoutPin(sp.snap, t, sp.now):
-		planned.Kept, planned.Movable, planned.LeavesData = true, t.Slot != 0, len(LocalVolumes(sp.snap, t)) > 0
+		planned.Kept, planned.Movable = true, t.Slot != 0
 		o.wakeAt(keptUntil(f.reap.LostSince))
 	}
 }
 
 // addSilence sets the field of planned that allows a successor for t while its node is Unknown. A slot with local data gets none, because
 // its next task waits for the node with the data until that node is Down.
-func (sp *servicePlanner) addSilence(planned *orchestrate.Task, t *store.Task, o *outcome) {
-	f := sp.nodes[t.Node]
-	if t.Terminal() || t.Slot == 0 || f == nil || f.silentSince == 0 || len(LocalVolumes(sp.snap, t)) > 0 {
-		return
+func (sp *servicePlanner) addSilence(planned *orchestrate.Task, t *store.Task) {
+	if f := sp.nodes[t.Node]; !t.Terminal() && t.Slot != 0 && f != nil && f.probablyLost && len(LocalVolumes(sp.snap, t)) == 0 {
+		planned.SilentSince = f.reap.LostSince
 	}
-	if sp.hasMassFailure { // the remaining nodes would all pull at once, although the fault is probably in the network
-		o.unplaced = true // so that the return of other nodes causes a new plan
-		return
-	}
-	planned.SilentSince = f.silentSince
 }
 
-// isMassFailure reports whether the guard against mass failures applies to the nodes.
-func isMassFailure(snap *store.Snapshot, nodes map[id.ID]*nodeFacts) bool {
-	silent, alive := 0, 0
-	for _, f := range nodes {
-		if f.reap.Down || f.pending {
-			continue
-		}
-		if alive++; f.reap.LostSince != 0 {
-			silent++
-		}
-	}
-	return !snap.Cluster().GetSpec().GetMassExpiryGuardOff() && clusterspec.IsMassFailure(silent, alive)
-}
+func (r *round) isOnDownNode(t *store.Task) bool { return r.reapNodes[t.Node].Down }

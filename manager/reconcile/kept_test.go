@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -102,12 +103,12 @@ func TestATaskWithoutAPinIsKeptForOneDay(t *testing.T) {
 
 func isHeldTask(t *store.Task) bool { return t.Held() && t.Desired <= taskstate.Running }
 
-// silence makes nodes Unknown.
-func (f *fakeAgents) silence(nodes ...int) {
-	for _, n := range nodes {
-		f.up[n] = false
-		f.w.setNodeState(n, modelv1.NodeState_NODE_STATE_UNKNOWN)
-	}
+// silence makes a node Unknown, with a message.
+func (f *fakeAgents) silence(n int, message string) {
+	f.up[n] = false
+	f.w.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: &modelv1.NodeStatus{
+		State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: time.Now().UnixNano(), Message: message,
+	}}}})
 }
 
 func TestThePreparedSuccessorOfASilentNodeTakesOverOrEnds(t *testing.T) {
@@ -118,7 +119,7 @@ func TestThePreparedSuccessorOfASilentNodeTakesOverOrEnds(t *testing.T) {
 				f.settle(synctest.Wait)
 				want := tc.tasks(1, running)[0]
 				home := int(want.Node[15])
-				f.silence(home)
+				f.silence(home, phrase.Silence(false, false))
 				f.settleFor(6 * time.Second)
 				held := tc.tasks(1, isHeldTask)
 				if len(held) != 1 || held[0].Observed != taskstate.Ready {
@@ -141,35 +142,68 @@ func TestThePreparedSuccessorOfASilentNodeTakesOverOrEnds(t *testing.T) {
 	}
 }
 
-func TestNoSuccessorIsPreparedWhileMostNodesAreSilent(t *testing.T) {
-	runCluster(t, 5, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.createOnFirstNode(f, 1, nil)
-		f.silence(0, 1, 2)
-		f.settleFor(6 * time.Second)
-		tc.wantTasks(0, "held while three of five nodes are silent", tc.tasks(1, isHeldTask))
-		f.up[2] = true
-		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
-		f.settle(synctest.Wait)
-		tc.wantTasks(1, "held after the return of another node", tc.tasks(1, isHeldTask))
-	})
-}
-
-func TestNoSuccessorIsPreparedForARestartOfTheDaemon(t *testing.T) {
+func TestNoSuccessorIsPreparedForANodeThatIsExpectedBack(t *testing.T) {
 	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createOnFirstNode(f, 1, nil)
-		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
-			State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: time.Now().UnixNano(), Farewell: modelv1.Farewell_FAREWELL_RESTARTING,
-		}}}})
-		f.settleFor(30 * time.Second)
-		tc.wantTasks(0, "held during a restart", tc.tasks(1, isHeldTask))
+		for _, message := range []string{phrase.SessionBroken, "daemon restarting", phrase.Silence(false, true)} {
+			f.silence(0, message)
+			f.settleFor(6 * time.Second)
+			tc.wantTasks(0, "held with the message "+message, tc.tasks(1, isHeldTask))
+		}
 	})
 }
 
 func TestNoSuccessorIsPreparedAwayFromLocalData(t *testing.T) {
 	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.createUnpinned(f)
-		f.silence(int(tc.tasks(1, running)[0].Node[15]))
+		f.silence(int(tc.tasks(1, running)[0].Node[15]), phrase.Silence(false, false))
 		f.settleFor(6 * time.Second)
 		tc.wantTasks(0, "held beside local data", tc.tasks(1, isHeldTask))
+	})
+}
+
+func TestTheReplacementOfAKeptTaskGetsTheRoomOfADrain(t *testing.T) {
+	runCluster(t, 4, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, func(s *modelv1.Service, template *modelv1.TaskTemplate) {
+			s.Spec.MinAvailable, template.Placement = new(uint64(2)), &modelv1.Placement{MaxReplicasPerNode: 1}
+		})
+		f.settleFor(time.Minute)
+		first := tc.tasks(1, running)
+		f.hang = anyTask
+		tc.drainFor(int(first[0].Node[15]), 5*time.Minute)
+		f.settleFor(5 * time.Second)
+		f.loseNode(int(first[1].Node[15]))
+		f.settleFor(5 * time.Second)
+		f.hang = nil
+		f.settleFor(time.Minute)
+		tc.wantTasks(0, "running on the lost node", tc.tasks(1, onNode(int(first[1].Node[15]), running)))
+		tc.wantTasks(3, "running", tc.tasks(1, running))
+	})
+}
+
+func TestAnUpdateRepairsAReplacementThatNeverBecomesReady(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 1, nil)
+		f.hang = func(t *store.Task) bool { return t.Revision == 1 && t.Desired <= taskstate.Running }
+		f.loseNode(0)
+		f.settleFor(10 * time.Second)
+		tc.edit(1, &modelv1.TaskTemplate{}, nil)
+		f.settleFor(time.Minute)
+		if got := tc.tasks(1, wanted); len(got) != 1 || got[0].Revision != 2 || !running(got[0]) {
+			t.Errorf("tasks %v, want one that runs the new revision", got)
+		}
+	})
+}
+
+func TestAGlobalTaskThatAnUpdateHasSkippedDoesNotKeepItsRevision(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+			s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+		})
+		f.settle(synctest.Wait)
+		f.loseNode(1)
+		tc.edit(1, &modelv1.TaskTemplate{}, nil)
+		f.settleFor(time.Minute)
+		tc.wantTasks(0, "kept after the update", tc.tasks(1, onNode(1, running)))
 	})
 }

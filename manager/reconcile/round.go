@@ -40,8 +40,6 @@ type round struct {
 	hasFaultyNodes bool
 	// hasBrokenPairs is true if two nodes cannot exchange packets, and neither is unreachable.
 	hasBrokenPairs bool
-	// hasMassFailure is true if so many nodes are silent that the guard against mass failures applies.
-	hasMassFailure bool
 	// suspects are the last choices of all services, each with the result of lastSick.
 	suspects map[id.ID]int64
 	// knownRefuges contains the results of refuges.
@@ -91,7 +89,6 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	if len(w.dirty) == 0 {
 		return r
 	}
-	r.hasMassFailure = isMassFailure(snap, w.nodes)
 	r.planNodes = make(map[id.ID]orchestrate.Node, len(w.nodes))
 	r.reapNodes = make(map[id.ID]reap.Node, len(w.nodes))
 	for node, f := range w.nodes {

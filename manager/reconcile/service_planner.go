@@ -106,6 +106,8 @@ type placementRequest struct {
 	task  *store.Task
 	slot  uint64
 	held  bool
+	// canWait is true for a held task whose slot still serves.
+	canWait bool
 }
 
 // A placement is the node of a task with its address in each network, or the reason why the
@@ -180,6 +182,9 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 		}
 	}
 	for number := range requests {
+		for i, r := range requests[number] {
+			requests[number][i].canWait = r.held && !slices.ContainsFunc(sp.inSlot(slotKey{slot: r.slot}), sp.isOnDownNode)
+		}
 		slices.SortFunc(requests[number], comparePlacementRequests)
 	}
 	for _, number := range slices.Sorted(maps.Keys(requests)) {

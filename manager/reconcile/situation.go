@@ -51,7 +51,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		tasks = append(tasks, sp.planTask(t))
 		tasks[len(tasks)-1].Displaced = sp.displaced(t, o)
 		sp.addKept(&tasks[len(tasks)-1], t, o)
-		sp.addSilence(&tasks[len(tasks)-1], t, o)
+		sp.addSilence(&tasks[len(tasks)-1], t)
 		if t.Run != 0 && t.Observed < taskstate.Starting { // its node does not check a pin that has ended
 			tasks[len(tasks)-1].Unpinned = sp.awaitedPin(t.Revision, t.Slot) != ""
 		}

@@ -20,13 +20,13 @@ func remove(kind logv1.Kind, key []byte) *logv1.Operation {
 	return &logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: kind, Key: key}}}
 }
 
-// comparePlacementRequests sorts by slot, then by task id. Held tasks come last, because their slots still serve.
+// comparePlacementRequests sorts by slot, then by task id. Tasks that can wait come last.
 // New tasks have no id yet.
 func comparePlacementRequests(a, b placementRequest) int {
 	switch {
-	case a.held && !b.held:
+	case a.canWait && !b.canWait:
 		return 1
-	case b.held && !a.held:
+	case b.canWait && !a.canWait:
 		return -1
 	}
 	if c := cmp.Compare(a.slot, b.slot); c != 0 || a.task == nil || b.task == nil {

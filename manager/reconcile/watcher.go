@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
@@ -70,8 +71,8 @@ type nodeFacts struct {
 	cause modelv1.UnresponsiveTask_Cause
 	// strands is true if the node has been unreachable for so long that its tasks leave.
 	strands bool
-	// silentSince is the time of the last heartbeat of an Unknown node whose daemon has announced nothing, else 0.
-	silentSince int64
+	// probablyLost is true if the node has been silent for half its lease, and most other nodes have not.
+	probablyLost bool
 }
 
 func nodeFactsOf(n *modelv1.Node) *nodeFacts {
@@ -89,9 +90,7 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
 		f.pending, f.place.State = true, modelv1.NodeState_NODE_STATE_UNKNOWN
 	}
-	if s := n.GetStatus(); s.GetState() == modelv1.NodeState_NODE_STATE_UNKNOWN && s.GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED {
-		f.silentSince = s.GetLostSince()
-	}
+	f.probablyLost = f.place.State == modelv1.NodeState_NODE_STATE_UNKNOWN && phrase.IsProbablyLost(n.GetStatus().GetMessage())
 	name := n.GetSpec().GetName()
 	if name == "" {
 		name = f.place.Hostname

@@ -20,7 +20,10 @@ func NewEvictions(snap *store.Snapshot) *Evictions {
 // MustLeave reports whether t has not ended, and its node is drained or violates its constraints. A node plugin that awaits its
 // node stays: it has to unmount the volumes when the node returns.
 func (e *Evictions) MustLeave(t *store.Task) bool {
-	return !t.Terminal() && e.evicts(e.snap.Node(t.Node), t) && !AwaitsNode(e.snap, t)
+	if t.Terminal() || !e.evicts(e.snap.Node(t.Node), t) {
+		return false
+	}
+	return !AwaitsNode(e.snap, t) || e.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetCsiNode() == ""
 }
 
 // Staying returns the tasks that must leave n and that no plan has stopped yet. n can be a changed copy of the stored node.
