@@ -131,6 +131,8 @@ func (p *planner) needsSuccessor(s *plannedSlot) bool {
 		return false
 	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.Leaves() || p.prepared(next)): // of the update; no drain waits for it
 		return true
+	case p.minimum() > 0 && p.counts(next) && !p.counts(old): // whatever its revision, the minimum may need it
+		return true
 	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false
 	case !old.Live(), old.Movable, next.Available(): // the slot has nothing better

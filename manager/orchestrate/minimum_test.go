@@ -203,3 +203,11 @@ func (h *history) checkBlock() {
 		h.t.Fatalf("the update does not say that the minimum blocks it: %v", h.Service)
 	}
 }
+
+func TestAnAvailableSuccessorOfAnotherRevisionStaysForTheMinimum(t *testing.T) {
+	t.Parallel()
+	starts := func(t *Task) { t.Observed = taskstate.Starting }
+	serves := newTask(4, 3, on(3), revision(2), func(t *Task) { t.Role = roleOverlapping })
+	checkHandover(t, handoverCase{name: "with a minimum", svc: twoOfThree(), tasks: members(starts, serves), want: "3: stop 3, take 4"})
+	checkHandover(t, handoverCase{name: "without one", svc: svc(3), tasks: members(starts, serves), want: "3: stop 4"})
+}
