@@ -76,8 +76,8 @@ func (Severity) EnumDescriptor() ([]byte, []int) {
 
 type CheckSwarmRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The advisory checks to run: "volume-backups", "node-loss". They run only on request, because their weaknesses can be
-	// unavoidable, and older clients fail for any weakness. Unknown names are ignored.
+	// The advisory checks to run: "volume-backups", "node-loss", "registry-loss". They run only on request, because their
+	// weaknesses can be unavoidable, and older clients fail for any weakness. Unknown names are ignored.
 	Advisory      []string `protobuf:"bytes,1,rep,name=advisory,proto3" json:"advisory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -988,7 +988,9 @@ type SessionResponse struct {
 	// higher.
 	Dials []*DialRequest `protobuf:"bytes,10,rep,name=dials,proto3" json:"dials,omitempty"`
 	// The lease that the node gets with heartbeat. Absent: this heartbeat gives none.
-	Exclusive     *ExclusiveLease `protobuf:"bytes,11,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Exclusive *ExclusiveLease `protobuf:"bytes,11,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// Absent: no change. Sent only to agents with feature level 6 or higher.
+	SpareImages   *SpareImages `protobuf:"bytes,12,opt,name=spare_images,json=spareImages,proto3" json:"spare_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1096,6 +1098,13 @@ func (x *SessionResponse) GetDials() []*DialRequest {
 func (x *SessionResponse) GetExclusive() *ExclusiveLease {
 	if x != nil {
 		return x.Exclusive
+	}
+	return nil
+}
+
+func (x *SessionResponse) GetSpareImages() *SpareImages {
+	if x != nil {
+		return x.SpareImages
 	}
 	return nil
 }
@@ -3088,7 +3097,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1askep/dispatch/v1/csi.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1askep/dispatch/v1/csi.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\"skep/dispatch/v1/spare_image.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -3139,7 +3148,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"TaskReport\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x121\n" +
-	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xe0\x04\n" +
+	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xa2\x05\n" +
 	"\x0fSessionResponse\x12C\n" +
 	"\n" +
 	"parameters\x18\x01 \x01(\v2#.skep.dispatch.v1.SessionParametersR\n" +
@@ -3154,7 +3163,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x12farewell_committed\x18\t \x01(\bR\x11farewellCommitted\x123\n" +
 	"\x05dials\x18\n" +
 	" \x03(\v2\x1d.skep.dispatch.v1.DialRequestR\x05dials\x12>\n" +
-	"\texclusive\x18\v \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive\"\x96\x01\n" +
+	"\texclusive\x18\v \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive\x12@\n" +
+	"\fspare_images\x18\f \x01(\v2\x1d.skep.dispatch.v1.SpareImagesR\vspareImages\"\x96\x01\n" +
 	"\x11SessionParameters\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12)\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\x03R\x0fheartbeatPeriod\x12\x14\n" +
@@ -3454,24 +3464,25 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*v1.TaskStatus)(nil),        // 41: skep.model.v1.TaskStatus
 	(*v12.ManagerList)(nil),      // 42: skep.ca.v1.ManagerList
 	(*ExclusiveLease)(nil),       // 43: skep.dispatch.v1.ExclusiveLease
-	(v1.Role)(0),                 // 44: skep.model.v1.Role
-	(*WitnessState)(nil),         // 45: skep.dispatch.v1.WitnessState
-	(*v1.TrustBundle)(nil),       // 46: skep.model.v1.TrustBundle
-	(*AssignedAttachments)(nil),  // 47: skep.dispatch.v1.AssignedAttachments
-	(*NetworkTeam)(nil),          // 48: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 49: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 50: skep.model.v1.DataPathEncryption
-	(*FloatingAddress)(nil),      // 51: skep.dispatch.v1.FloatingAddress
-	(*v1.Attachment)(nil),        // 52: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 53: skep.model.v1.PublishedPort
-	(*FloatingPorts)(nil),        // 54: skep.dispatch.v1.FloatingPorts
-	(*v1.NetworkMembership)(nil), // 55: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 56: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 57: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 58: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 59: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 60: skep.model.v1.RegistryAuth
-	(*v1.OneOff)(nil),            // 61: skep.model.v1.OneOff
+	(*SpareImages)(nil),          // 44: skep.dispatch.v1.SpareImages
+	(v1.Role)(0),                 // 45: skep.model.v1.Role
+	(*WitnessState)(nil),         // 46: skep.dispatch.v1.WitnessState
+	(*v1.TrustBundle)(nil),       // 47: skep.model.v1.TrustBundle
+	(*AssignedAttachments)(nil),  // 48: skep.dispatch.v1.AssignedAttachments
+	(*NetworkTeam)(nil),          // 49: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 50: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 51: skep.model.v1.DataPathEncryption
+	(*FloatingAddress)(nil),      // 52: skep.dispatch.v1.FloatingAddress
+	(*v1.Attachment)(nil),        // 53: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 54: skep.model.v1.PublishedPort
+	(*FloatingPorts)(nil),        // 55: skep.dispatch.v1.FloatingPorts
+	(*v1.NetworkMembership)(nil), // 56: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 57: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 58: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 59: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 60: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 61: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 62: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3495,67 +3506,68 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	17, // 18: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
 	3,  // 19: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
 	43, // 20: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	40, // 21: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
-	44, // 22: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
-	45, // 23: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	46, // 24: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
-	2,  // 25: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
-	26, // 26: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
-	27, // 27: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
-	25, // 28: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
-	19, // 29: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
-	18, // 30: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	47, // 31: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
-	20, // 32: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	21, // 33: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	22, // 34: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	23, // 35: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	24, // 36: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	48, // 37: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	49, // 38: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	50, // 39: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	51, // 40: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
-	52, // 41: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	53, // 42: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	54, // 43: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
-	53, // 44: skep.dispatch.v1.NetworkTask.limited_host_ports:type_name -> skep.model.v1.PublishedPort
-	52, // 45: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	55, // 46: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	53, // 47: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	53, // 48: skep.dispatch.v1.NetworkService.limited_ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 49: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	56, // 50: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	57, // 51: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	58, // 52: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	33, // 53: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	34, // 54: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	59, // 55: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	60, // 56: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	61, // 57: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	40, // 58: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	29, // 59: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	30, // 60: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	36, // 61: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	35, // 62: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 63: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	12, // 64: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	40, // 65: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	32, // 66: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 67: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	43, // 68: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 69: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	28, // 70: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 71: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 72: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	13, // 73: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	31, // 74: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 75: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 76: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	73, // [73:77] is the sub-list for method output_type
-	69, // [69:73] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	44, // 21: skep.dispatch.v1.SessionResponse.spare_images:type_name -> skep.dispatch.v1.SpareImages
+	40, // 22: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
+	45, // 23: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
+	46, // 24: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
+	47, // 25: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	2,  // 26: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
+	26, // 27: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
+	27, // 28: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
+	25, // 29: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
+	19, // 30: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
+	18, // 31: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
+	48, // 32: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
+	20, // 33: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	21, // 34: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	22, // 35: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	23, // 36: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	24, // 37: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	49, // 38: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	50, // 39: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	51, // 40: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	52, // 41: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
+	53, // 42: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	54, // 43: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	55, // 44: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
+	54, // 45: skep.dispatch.v1.NetworkTask.limited_host_ports:type_name -> skep.model.v1.PublishedPort
+	53, // 46: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	56, // 47: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	54, // 48: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	54, // 49: skep.dispatch.v1.NetworkService.limited_ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 50: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	57, // 51: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	58, // 52: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	59, // 53: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	33, // 54: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	34, // 55: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	60, // 56: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	61, // 57: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	62, // 58: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	40, // 59: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	29, // 60: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	30, // 61: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	36, // 62: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	35, // 63: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 64: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	12, // 65: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	40, // 66: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	32, // 67: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 68: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	43, // 69: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 70: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	28, // 71: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 72: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 73: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	13, // 74: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	31, // 75: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 76: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 77: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	74, // [74:78] is the sub-list for method output_type
+	70, // [70:74] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3566,6 +3578,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 	file_skep_dispatch_v1_csi_proto_init()
 	file_skep_dispatch_v1_exclusive_proto_init()
 	file_skep_dispatch_v1_floating_proto_init()
+	file_skep_dispatch_v1_spare_image_proto_init()
 	file_skep_dispatch_v1_team_proto_init()
 	file_skep_dispatch_v1_volume_proto_init()
 	file_skep_dispatch_v1_witness_proto_init()

@@ -677,8 +677,10 @@ type Image struct {
 	PulledAt int64 `protobuf:"varint,4,opt,name=pulled_at,json=pulledAt,proto3" json:"pulled_at,omitempty"`
 	// Time at which a task was last created from the image, by the node's clock in Unix
 	// nanoseconds. 0: not known.
-	UsedAt        int64    `protobuf:"varint,5,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
-	Use           ImageUse `protobuf:"varint,6,opt,name=use,proto3,enum=skep.local.v1.ImageUse" json:"use,omitempty"`
+	UsedAt int64    `protobuf:"varint,5,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
+	Use    ImageUse `protobuf:"varint,6,opt,name=use,proto3,enum=skep.local.v1.ImageUse" json:"use,omitempty"`
+	// The node keeps the image for a service that runs on another node.
+	Spare         bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -753,6 +755,13 @@ func (x *Image) GetUse() ImageUse {
 		return x.Use
 	}
 	return ImageUse_IMAGE_USE_UNSPECIFIED
+}
+
+func (x *Image) GetSpare() bool {
+	if x != nil {
+		return x.Spare
+	}
+	return false
 }
 
 type PruneImagesRequest struct {
@@ -2225,14 +2234,15 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\awitness\x18\x1e \x01(\bR\awitness\"\x13\n" +
 	"\x11ListImagesRequest\"B\n" +
 	"\x12ListImagesResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.skep.local.v1.ImageR\x06images\"\xa8\x01\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.skep.local.v1.ImageR\x06images\"\xbe\x01\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x1b\n" +
 	"\tpulled_at\x18\x04 \x01(\x03R\bpulledAt\x12\x17\n" +
 	"\aused_at\x18\x05 \x01(\x03R\x06usedAt\x12)\n" +
-	"\x03use\x18\x06 \x01(\x0e2\x17.skep.local.v1.ImageUseR\x03use\"?\n" +
+	"\x03use\x18\x06 \x01(\x0e2\x17.skep.local.v1.ImageUseR\x03use\x12\x14\n" +
+	"\x05spare\x18\a \x01(\bR\x05spare\"?\n" +
 	"\x12PruneImagesRequest\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"Y\n" +

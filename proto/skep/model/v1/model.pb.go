@@ -2761,7 +2761,10 @@ type ClusterSpec struct {
 	// The ContainerSpec.userns of new services. Unspecified: USERNS_HOST; in a request, the swarm keeps its value.
 	DefaultUserns Userns `protobuf:"varint,37,opt,name=default_userns,json=defaultUserns,proto3,enum=skep.model.v1.Userns" json:"default_userns,omitempty"`
 	// Absent: the defaults; in a request, the swarm keeps its values.
-	ServiceCerts  *ServiceCertSettings `protobuf:"bytes,38,opt,name=service_certs,json=serviceCerts,proto3" json:"service_certs,omitempty"`
+	ServiceCerts *ServiceCertSettings `protobuf:"bytes,38,opt,name=service_certs,json=serviceCerts,proto3" json:"service_certs,omitempty"`
+	// A second node keeps the image of each service that runs on only one node. Absent: false; in a request, the swarm keeps its
+	// value, and a new swarm gets true.
+	SpareImages   *bool `protobuf:"varint,39,opt,name=spare_images,json=spareImages,proto3,oneof" json:"spare_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2976,6 +2979,13 @@ func (x *ClusterSpec) GetServiceCerts() *ServiceCertSettings {
 		return x.ServiceCerts
 	}
 	return nil
+}
+
+func (x *ClusterSpec) GetSpareImages() bool {
+	if x != nil && x.SpareImages != nil {
+		return *x.SpareImages
+	}
+	return false
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -4400,6 +4410,8 @@ type NodeDescription struct {
 	HostProblems []*HostProblem `protobuf:"bytes,37,rep,name=host_problems,json=hostProblems,proto3" json:"host_problems,omitempty"`
 	// Name of the host's firewall if it denies incoming connections by default, for example "ufw". Written from feature level 6.
 	InputFirewall string `protobuf:"bytes,38,opt,name=input_firewall,json=inputFirewall,proto3" json:"input_firewall,omitempty"`
+	// Absent: the agent is older, or has never listed its images. The control API does not return it. Written from feature level 6.
+	Images        *ImageInventory `protobuf:"bytes,39,opt,name=images,proto3" json:"images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4663,6 +4675,13 @@ func (x *NodeDescription) GetInputFirewall() string {
 		return x.InputFirewall
 	}
 	return ""
+}
+
+func (x *NodeDescription) GetImages() *ImageInventory {
+	if x != nil {
+		return x.Images
+	}
+	return nil
 }
 
 // A HostProblem is a check that a host does not pass.
@@ -9324,7 +9343,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a#skep/model/v1/image_inventory.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -9414,7 +9433,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xc1\f\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\x9e\r\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -9443,10 +9462,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0edrain_deadline\x18# \x01(\x03B\x1d\xa8\xbb\x18\x04\xba\xbb\x18\x15a deadline for drainsR\rdrainDeadline\x12J\n" +
 	"\rroot_rotation\x18$ \x01(\x03B%\xa8\xbb\x18\x04\xba\xbb\x18\x1da schedule for root rotationsR\frootRotation\x12^\n" +
 	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsB \xa8\xbb\x18\x04\xba\xbb\x18\x18a default user namespaceR\rdefaultUserns\x12{\n" +
-	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsB2\xa8\xbb\x18\x04\xba\xbb\x18*a setting for the certificates of servicesR\fserviceCerts\x1a9\n" +
+	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsB2\xa8\xbb\x18\x04\xba\xbb\x18*a setting for the certificates of servicesR\fserviceCerts\x12J\n" +
+	"\fspare_images\x18' \x01(\bB\"\xa8\xbb\x18\x06\xba\xbb\x18\x1aa setting for spare imagesH\x00R\vspareImages\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_spare_imagesJ\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
 	"\x0fNetworkSettings\x12A\n" +
 	"\n" +
 	"encryption\x18\x01 \x01(\x0e2!.skep.model.v1.DataPathEncryptionR\n" +
@@ -9585,7 +9606,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\v\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\v\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -9621,7 +9642,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\tcsi_nodes\x18# \x03(\v2\x16.skep.model.v1.CSINodeR\bcsiNodes\x12K\n" +
 	"\x0fcluster_volumes\x18$ \x03(\v2\".skep.model.v1.ClusterVolumeReportR\x0eclusterVolumes\x12?\n" +
 	"\rhost_problems\x18% \x03(\v2\x1a.skep.model.v1.HostProblemR\fhostProblems\x12%\n" +
-	"\x0einput_firewall\x18& \x01(\tR\rinputFirewall\x1a?\n" +
+	"\x0einput_firewall\x18& \x01(\tR\rinputFirewall\x125\n" +
+	"\x06images\x18' \x01(\v2\x1d.skep.model.v1.ImageInventoryR\x06images\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -10413,23 +10435,24 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*ServiceCertSettings)(nil),  // 122: skep.model.v1.ServiceCertSettings
 	(*CSINode)(nil),              // 123: skep.model.v1.CSINode
 	(*ClusterVolumeReport)(nil),  // 124: skep.model.v1.ClusterVolumeReport
-	(*FileRotation)(nil),         // 125: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 126: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 127: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 128: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 129: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 130: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 131: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 132: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 133: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 134: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 135: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 136: skep.model.v1.Device
-	(BindRecursion)(0),           // 137: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 138: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 139: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 140: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 141: skep.model.v1.Readiness
+	(*ImageInventory)(nil),       // 125: skep.model.v1.ImageInventory
+	(*FileRotation)(nil),         // 126: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 127: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 128: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 129: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 130: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 131: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 132: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 133: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 134: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 135: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 136: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 137: skep.model.v1.Device
+	(BindRecursion)(0),           // 138: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 139: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 140: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 141: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 142: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10491,111 +10514,112 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	123, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
 	124, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
 	55,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
-	25,  // 59: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	103, // 60: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 61: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 62: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	61,  // 63: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	60,  // 64: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	59,  // 65: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	62,  // 66: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	104, // 67: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 68: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 69: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 70: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 71: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 72: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 73: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 74: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 75: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	67,  // 76: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	125, // 77: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	105, // 78: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 79: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	70,  // 80: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	106, // 81: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	107, // 82: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 83: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	75,  // 84: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	81,  // 85: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	74,  // 86: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	71,  // 87: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	126, // 88: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	127, // 89: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	108, // 90: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	128, // 91: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	73,  // 92: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	129, // 93: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	109, // 94: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	77,  // 95: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	78,  // 96: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	130, // 97: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	131, // 98: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	79,  // 99: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	79,  // 100: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	80,  // 101: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 102: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	76,  // 103: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	132, // 104: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 105: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 106: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 107: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 108: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 109: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 110: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 111: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	83,  // 112: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	87,  // 113: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	57,  // 114: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	85,  // 115: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	86,  // 116: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	84,  // 117: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	76,  // 118: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	68,  // 119: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	68,  // 120: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	133, // 121: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	134, // 122: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	110, // 123: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	90,  // 124: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	111, // 125: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	89,  // 126: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	88,  // 127: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	135, // 128: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	136, // 129: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 130: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 131: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	112, // 132: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	113, // 133: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	137, // 134: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	91,  // 135: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 136: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 137: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	93,  // 138: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	71,  // 139: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	138, // 140: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	139, // 141: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 142: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	140, // 143: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	141, // 144: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 145: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 146: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	63,  // 147: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	63,  // 148: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	96,  // 149: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	95,  // 150: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	114, // 151: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 152: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 153: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 154: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	115, // 155: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	98,  // 156: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 157: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 158: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	159, // [159:159] is the sub-list for method output_type
-	159, // [159:159] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	125, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
+	25,  // 60: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	103, // 61: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 62: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 63: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	61,  // 64: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	60,  // 65: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	59,  // 66: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	62,  // 67: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	104, // 68: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 69: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 70: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 71: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 72: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 73: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 74: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 75: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 76: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	67,  // 77: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	126, // 78: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	105, // 79: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 80: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	70,  // 81: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	106, // 82: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	107, // 83: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 84: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	75,  // 85: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	81,  // 86: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	74,  // 87: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	71,  // 88: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	127, // 89: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	128, // 90: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	108, // 91: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	129, // 92: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	73,  // 93: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	130, // 94: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	109, // 95: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	77,  // 96: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	78,  // 97: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	131, // 98: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	132, // 99: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	79,  // 100: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	79,  // 101: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	80,  // 102: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 103: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	76,  // 104: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	133, // 105: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 106: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 107: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 108: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 109: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 110: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 111: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 112: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	83,  // 113: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	87,  // 114: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	57,  // 115: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	85,  // 116: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	86,  // 117: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	84,  // 118: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	76,  // 119: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	68,  // 120: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	68,  // 121: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	134, // 122: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	135, // 123: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	110, // 124: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	90,  // 125: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	111, // 126: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	89,  // 127: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	88,  // 128: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	136, // 129: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	137, // 130: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 131: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 132: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	112, // 133: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	113, // 134: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	138, // 135: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	91,  // 136: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 137: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 138: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	93,  // 139: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	71,  // 140: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	139, // 141: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	140, // 142: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 143: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	141, // 144: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	142, // 145: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 146: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 147: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	63,  // 148: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	63,  // 149: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	96,  // 150: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	95,  // 151: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	114, // 152: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 153: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 154: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 155: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	115, // 156: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	98,  // 157: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 158: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 159: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	160, // [160:160] is the sub-list for method output_type
+	160, // [160:160] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10609,6 +10633,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_device_proto_init()
 	file_skep_model_v1_floating_proto_init()
 	file_skep_model_v1_health_proto_init()
+	file_skep_model_v1_image_inventory_proto_init()
 	file_skep_model_v1_image_trust_proto_init()
 	file_skep_model_v1_job_proto_init()
 	file_skep_model_v1_level_proto_init()
@@ -10618,6 +10643,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
+	file_skep_model_v1_model_proto_msgTypes[8].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[36].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[43].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
