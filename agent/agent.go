@@ -24,6 +24,7 @@ import (
 	"github.com/skep-project/skep/agent/csi"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/session"
+	"github.com/skep-project/skep/agent/spare"
 	"github.com/skep-project/skep/agent/streams"
 	"github.com/skep-project/skep/agent/worker"
 	"github.com/skep-project/skep/internal/id"
@@ -159,6 +160,7 @@ type Agent struct {
 
 	conditions conditions
 	streams    *streams.Server
+	spares     *spare.Keeper // nil if the runtime does not have images
 
 	routes    []string      // the last ones that HostRoutes has returned; see addRoutes
 	addresses []string      // the same for HostAddresses
@@ -183,6 +185,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	cfg.Hello = hello
 	a := &Agent{cfg: cfg, changed: make(chan struct{}, 1)}
+	a.spares = a.newSpareKeeper()
 	a.streams = streams.New(streams.Config{Handlers: cfg.StreamHandlers, Dial: cfg.Dial, Managers: func() *cav1.ManagerList { return a.Status().Managers }, Log: cfg.Log})
 	return a, nil
 }
@@ -213,6 +216,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { a.describe(ctx, c); return nil })
 	g.Go(func() error { a.watchRuntime(ctx, w); return nil })
 	g.Go(func() error { a.watchLogDisk(ctx); return nil })
+	if a.spares != nil {
+		g.Go(func() error { a.spares.Run(ctx); return nil })
+	}
 	if volumes := a.cfg.ClusterVolumes; volumes != nil {
 		g.Go(func() error { volumes.Run(ctx); return nil })
 	}
@@ -271,7 +277,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 	c, err = session.New(session.Config{
 		Worker: w, Dial: a.cfg.Dial, Named: a.cfg.Named, Hello: a.cfg.Hello, OnClone: a.cfg.OnClone, MayBeClone: a.cfg.MayBeClone,
 		OnDesiredState: a.cfg.OnDesiredState, OnRevoked: a.cfg.OnRevoked, OnManagers: a.cfg.OnManagers, OnDial: a.streams.Request, Log: a.cfg.Log,
-		OnLease: func(lease exec.Lease) { a.renewGuards(w, lease) },
+		OnLease: func(lease exec.Lease) { a.renewGuards(w, lease) }, OnSpareImages: a.onSpareImages,
 	})
 	if err != nil {
 		return nil, nil, err

@@ -155,6 +155,9 @@ func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription
 	if a.cfg.ClusterVolumes != nil { // after the history, so that the reports are not older
 		a.cfg.ClusterVolumes.Describe(d)
 	}
+	if a.spares != nil {
+		d.Images = a.spares.Inventory()
+	}
 	a.addVolumes(d)
 	a.addRoutes(d)
 	a.addAddresses(d)

@@ -84,6 +84,8 @@ type Config struct {
 	// OnDial receives the requests of managers for streams, see package agent/streams. It must
 	// not block.
 	OnDial func(*dispatchv1.DialRequest)
+	// OnSpareImages receives each new list of the images that the node keeps for other nodes. It must not block.
+	OnSpareImages func(*dispatchv1.SpareImages)
 	// Log receives the client's log records. Required.
 	Log *slog.Logger
 }
@@ -135,6 +137,9 @@ func New(cfg Config) (*Client, error) {
 	}
 	if cfg.OnDial == nil {
 		cfg.OnDial = func(*dispatchv1.DialRequest) {}
+	}
+	if cfg.OnSpareImages == nil {
+		cfg.OnSpareImages = func(*dispatchv1.SpareImages) {}
 	}
 	c := &Client{
 		cfg: cfg, outbox: newOutbox(), events: make(chan event), recheck: make(chan struct{}, 1), named: cfg.Named, isAcknowledged: rpc.IsAcknowledged,

@@ -309,6 +309,9 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 	if m.GetDesired() != nil {
 		c.cfg.OnDesiredState(m.GetDesired())
 	}
+	if m.GetSpareImages() != nil {
+		c.cfg.OnSpareImages(m.GetSpareImages())
+	}
 	for _, r := range m.GetDials() {
 		c.cfg.OnDial(r)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/containerd/v2/core/images"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -56,6 +57,7 @@ func (s *Store) checkAccess(ctx context.Context, img client.Image, service id.ID
 	if _, err := s.client.ImageService().Update(ctx, rec, "labels."+labelServices); err != nil {
 		return imageError(ref, err)
 	}
+	wait.Notify(s.changed)
 	return nil
 }
 

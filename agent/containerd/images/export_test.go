@@ -5,7 +5,9 @@ import (
 	"io"
 	"time"
 
+	"github.com/skep-project/skep/internal/id"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // CleanUpOften makes Run check the image disk at a short interval, and treat any disk
@@ -24,6 +26,11 @@ func (s *Store) FreeDiskSpace(ctx context.Context, usage func(context.Context) (
 func (s *Store) LoadImagesWithSpace(ctx context.Context, file io.Reader, space func() (free uint64, known bool)) error {
 	_, err := s.loadImages(s.runtime.WithNamespace(ctx), file, space)
 	return err
+}
+
+// PullSpareWithUsage calls PullSpare with the given disk usage.
+func (s *Store) PullSpareWithUsage(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth, usage diskUsage) error {
+	return s.pullSpare(ctx, ref, service, auth, usage)
 }
 
 // HostVariant returns the variant of the platform of this host, such as "v3".

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/wait"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -30,7 +31,7 @@ func (s *Store) Images(ctx context.Context) ([]*localv1.Image, error) {
 		out = append(out, &localv1.Image{
 			Name: img.Name, Digest: img.Target.Digest.String(), Size: size,
 			PulledAt: labelTime(img.Labels[labelPulled]), UsedAt: labelTime(img.Labels[labelUsed]),
-			Use: max(uses[img.Name], localv1.ImageUse_IMAGE_USE_NONE),
+			Use: max(uses[img.Name], localv1.ImageUse_IMAGE_USE_NONE), Spare: s.isSpare(img.Name),
 		})
 	}
 	return out, nil // containerd returns them ordered by name
@@ -69,9 +70,9 @@ func (s *Store) markUsed(ctx context.Context, ref string) error {
 }
 
 // PruneImages removes images that no task needs. It returns them and the disk space that
-// became free, in bytes. With all, it also removes images of ended tasks and images that
-// this program did not pull. With dryRun, it only returns the images that it would
-// remove.
+// became free, in bytes. With all, it also removes images of ended tasks, spare images and
+// images that this program did not pull. With dryRun, it only returns the images that it
+// would remove.
 func (s *Store) PruneImages(ctx context.Context, all, dryRun bool) (removed []*localv1.Image, freed int64, err error) {
 	found, err := s.Images(ctx)
 	if err != nil {
@@ -107,7 +108,7 @@ func prunable(img *localv1.Image, all bool) bool {
 	if all {
 		return img.GetUse() < localv1.ImageUse_IMAGE_USE_RUNNING
 	}
-	return img.GetUse() == localv1.ImageUse_IMAGE_USE_NONE && img.GetPulledAt() != 0
+	return worth(img) == unusedImage && img.GetPulledAt() != 0
 }
 
 // removeImage removes an image and the data that only this image needs. It returns false
@@ -130,5 +131,6 @@ func (s *Store) removeImage(ctx context.Context, img *localv1.Image) (removed bo
 	if err != nil && !errdefs.IsNotFound(err) {
 		return false, s.runtime.WrapError("remove image "+img.GetName(), err)
 	}
+	wait.Notify(s.changed)
 	return true, nil
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 const (
@@ -79,6 +80,7 @@ func (s *Store) loadImages(ctx context.Context, file io.Reader, space func() (fr
 		return nil, err
 	}
 	defer release()
+	defer wait.Notify(s.changed)
 	var loaded []exec.LoadedImage
 	for _, img := range found {
 		if err := s.nameLoaded(ctx, img); err != nil {

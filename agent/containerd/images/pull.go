@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -143,6 +144,7 @@ func (s *Store) pull(ctx context.Context, ref string, creds credentials, snapsho
 		return registryAway(fmt.Errorf("image %s: %w", shortReference(ref), err))
 	}
 	if err == nil {
+		wait.Notify(s.changed)
 		s.cfg.Log.InfoContext(ctx, "image pulled", slog.String("image", ref), slog.Duration("took", time.Since(begin)))
 	}
 	return err

@@ -90,6 +90,16 @@ func (g *pullGroup) leave(key string, p *pull, cause error) {
 	p.cancel(cause)
 }
 
+// waiters returns the number of callers that wait for work.
+func (g *pullGroup) waiters() (n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.running {
+		n += p.waiters
+	}
+	return n
+}
+
 // close cancels all work and waits for its end.
 func (g *pullGroup) close() {
 	g.mu.Lock()

@@ -18,6 +18,7 @@
 //   - The Store does not remove an image that is locked, or that the runtime reports as running.
 //   - The automatic cleanup removes only images that the Store has pulled or made, because no registry may have the others.
 //   - An image that was pulled with the login of a service is given to another service only if that service may pull it too.
+//   - The pull of a spare image ends when a task pulls an image, or when the disk is above the limit for spare images.
 //   - A login is sent only for the registry that it belongs to, never to a mirror. Errors and logs do not contain passwords,
 //     tokens or signed URLs.
 //   - All state that must outlive this process is in containerd, in the labels of images and leases.
@@ -27,6 +28,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
@@ -92,6 +94,9 @@ type Store struct {
 	helpers   chan struct{} // has an element for each running credential helper
 	limits    rateLimits
 	platforms knownPlatforms
+	spares    spares
+	changed   chan struct{}                   // capacity 1, see ImagesChanged
+	runsHere  atomic.Pointer[map[string]bool] // the digests in the last result of ImageKeys
 
 	cleanupInterval time.Duration // the constant, except in tests
 
@@ -101,7 +106,9 @@ type Store struct {
 
 // New returns a Store that uses the client c, whose containerd need not answer yet. The caller must call Close.
 func New(c *client.Client, runtime Runtime, cfg Config) *Store {
-	return &Store{cfg: cfg, client: c, runtime: runtime, helpers: make(chan struct{}, maxHelpers), cleanupInterval: cleanupInterval}
+	return &Store{
+		cfg: cfg, client: c, runtime: runtime, helpers: make(chan struct{}, maxHelpers), changed: make(chan struct{}, 1), cleanupInterval: cleanupInterval,
+	}
 }
 
 // Run frees the files of the loads of a former daemon, and enforces the usage limit of the image disk until ctx ends. Without
