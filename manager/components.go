@@ -55,7 +55,7 @@ type components struct {
 func (m *Manager) newComponents() (r components, err error) {
 	a := raftAdapter{m}
 	r.dispatch = dispatch.New(dispatch.Config{
-		Store: m.store, Commit: m.commitUnits, Raft: a, Managers: identity.ManagerList,
+		Store: m.store, Commit: m.commitUnits, Raft: a, Managers: identity.ManagerList, SpareImages: reconcile.SpareImages,
 		Hello: m.hello, Self: m.cfg.Node, Log: m.cfg.Log,
 	})
 	r.streams = streams.New(streams.Config{

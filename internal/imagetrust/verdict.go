@@ -65,6 +65,15 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 	return Verdict{Reason: "signed by " + strings.Join(names, ", "), Incomplete: len(names) < len(rule.GetSigners())}
 }
 
+// Forbids reports whether the rules are enforced and do not trust the image of a template.
+func Forbids(trust *modelv1.ImageTrust, image string, proofs []*modelv1.ImageProof) bool {
+	if !trust.GetEnforce() {
+		return false
+	}
+	named, err := reference.ParseNormalizedNamed(image)
+	return err != nil || Judge(trust, named, proofs).Fault != Trusted
+}
+
 // IsBuiltIn reports whether an image is a part of Skep. It needs no rule, and has neither a registry nor one digest.
 func IsBuiltIn(image reference.Named) bool {
 	return reference.TagNameOnly(image).String() == clusterspec.BackupImage

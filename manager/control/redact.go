@@ -1,6 +1,8 @@
 package control
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/ca/serviceca"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -14,7 +16,7 @@ import (
 func publicNode(n *modelv1.Node) *modelv1.Node {
 	out := &modelv1.Node{
 		Meta: n.GetMeta(), Id: n.GetId(), Spec: n.GetSpec(), Role: n.GetRole(), Membership: n.GetMembership(),
-		Description: n.GetDescription(), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
+		Description: withoutImages(n.GetDescription()), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
 		JoinedFrom: n.GetJoinedFrom(), EnrolmentKey: n.GetEnrolmentKey(), RoleReason: n.GetRoleReason(),
 		Revoked: n.GetRevoked(), RevokedAt: n.GetRevokedAt(), Number: n.GetNumber(), GoneAfter: n.GetGoneAfter(), LeaveBy: n.GetLeaveBy(),
 		LeaveForced: n.GetLeaveForced(),
@@ -23,6 +25,16 @@ func publicNode(n *modelv1.Node) *modelv1.Node {
 		out.Wait = &modelv1.RenewalWait{Key: w.GetKey(), From: w.GetFrom(), AskedAt: w.GetAskedAt(), Reason: w.GetReason(), Verdict: w.GetVerdict()}
 	}
 	return out
+}
+
+// withoutImages hides the inventory of a node, because a team could test it for the images of other teams. It can also be large.
+func withoutImages(d *modelv1.NodeDescription) *modelv1.NodeDescription {
+	if d.GetImages() == nil {
+		return d
+	}
+	d = proto.CloneOf(d)
+	d.Images = nil
+	return d
 }
 
 // publicCluster returns the cluster without keys, tokens and names of users.

@@ -338,7 +338,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		// description from another machine with the same identity, so it cannot show that
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
 		snap := agg.cfg.Store.Snapshot()
-		desc = agg.storable(snap, node, desc)
+		desc = withLastInventory(agg.storable(snap, node, desc), snap.Node(node))
 		n, ls := snap.Node(node), agg.leases.nodes[node]
 		changed := !proto.Equal(desc, n.GetDescription()) || ls.description != nil && !proto.Equal(desc, ls.description)
 		if _, written := agg.leases.dirty[node]; written || changed || snap.AwaitsVolumes(n) {

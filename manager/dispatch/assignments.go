@@ -255,6 +255,8 @@ type sessionWriter struct {
 	desired        *dispatchv1.DesiredNodeState
 	heldManagers   uint64
 	heldHistory    []byte
+	spares         *dispatchv1.SpareImages // the list that the agent has
+	acceptsSpares  bool
 }
 
 // compose returns the next message, or nil if there is nothing to send. Most messages

@@ -37,7 +37,7 @@ import (
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
-// Config configures a Server. Every field is required.
+// Config configures a Server. Every field except SpareImages is required.
 type Config struct {
 	Store *store.Store
 	// Commit proposes units that cannot conflict. It returns when this replica has
@@ -47,6 +47,8 @@ type Config struct {
 	Raft Raft
 	// Managers returns the list of managers to which agents may connect.
 	Managers func(*store.Snapshot) *cav1.ManagerList
+	// SpareImages returns the images that each node keeps for services on other nodes.
+	SpareImages func(*store.Snapshot) map[id.ID]*dispatchv1.SpareImages
 	// Hello returns the first message of this manager on every stream.
 	Hello func() *rpcv1.Hello
 	// Self is the id of this manager's node.
@@ -83,6 +85,7 @@ type Server struct {
 	sessions  *sessions
 	managers  *managerList
 	templates templates
+	spares    spareLists
 	networks  *netstate.Networks
 
 	mu                sync.Mutex  // guards the fields below
@@ -110,6 +113,9 @@ func (s *Server) Run(ctx context.Context) error {
 	g.Go(func() error { return s.runUplink(ctx) })
 	g.Go(func() error { return s.networks.Run(ctx) })
 	g.Go(func() error { return s.watchDisk(ctx) })
+	if s.cfg.SpareImages != nil {
+		g.Go(func() error { return s.updateSpareLists(ctx) })
+	}
 	<-ctx.Done()
 	s.sessions.close("this manager stops")
 	if err := g.Wait(); err != nil && !errors.Is(err, context.Canceled) {

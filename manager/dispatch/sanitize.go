@@ -102,7 +102,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
 	sanitizeClusterVolumes(out, d)
-	out.InputFirewall = rpc.OneLine(d.GetInputFirewall(), maxName)
+	out.InputFirewall, out.Images = rpc.OneLine(d.GetInputFirewall(), maxName), sanitizeInventory(d.GetImages())
 	for _, p := range d.GetHostProblems()[:min(maxHostProblems, len(d.GetHostProblems()))] {
 		out.HostProblems = append(out.HostProblems, &modelv1.HostProblem{
 			Check: rpc.OneLine(p.GetCheck(), maxName), Broken: p.GetBroken(), Message: rpc.OneLine(p.GetMessage(), maxReason), Command: rpc.OneLine(p.GetCommand(), maxReason),

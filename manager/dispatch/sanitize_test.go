@@ -201,6 +201,8 @@ func fill(m protoreflect.Message) {
 			m.Mutable(f).Map().Set(protoreflect.ValueOfString("k").MapKey(), protoreflect.ValueOfString("v"))
 		case f.IsList() && f.Message() != nil:
 			fill(m.Mutable(f).List().AppendMutable().Message())
+		case f.IsList() && f.Kind() == protoreflect.Fixed64Kind:
+			m.Mutable(f).List().Append(protoreflect.ValueOfUint64(1))
 		case f.IsList(): // the routes and the devices
 			m.Mutable(f).List().Append(protoreflect.ValueOfString("10.0.0.0/16"))
 		case f.Kind() == protoreflect.MessageKind:
@@ -217,7 +219,7 @@ func fill(m protoreflect.Message) {
 			m.Set(f, protoreflect.ValueOfInt32(1))
 		case f.Kind() == protoreflect.Uint32Kind:
 			m.Set(f, protoreflect.ValueOfUint32(1))
-		case f.Kind() == protoreflect.Uint64Kind:
+		case f.Kind() == protoreflect.Uint64Kind, f.Kind() == protoreflect.Fixed64Kind:
 			m.Set(f, protoreflect.ValueOfUint64(1))
 		default:
 			m.Set(f, protoreflect.ValueOfInt64(1))

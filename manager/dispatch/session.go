@@ -293,14 +293,15 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 	defer n.Close()
 	sw := &sessionWriter{
 		session: sess, networks: n, work: newAssignedWork(sess.node, &s.templates, open.GetHello().GetFeatureLevel()), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
-		heldHistory: open.GetHistory(),
+		heldHistory: open.GetHistory(), acceptsSpares: open.GetHello().GetFeatureLevel() >= featurelevel.Sixth,
 	}
 	list, listed := s.managers.get()
 	complete, allNodes := s.cfg.Store.WatchedIndex(), false
 	first := n.Refresh(nil, true)
 	resp, storesAnswers := sw.compose(first, list, nil, true), first.FeatureLevel() >= featurelevel.Sixth
 	for {
-		if resp != nil {
+		spares, sparesChanged := s.spares.get(sess.node)
+		if resp = sw.addSpareImages(resp, spares); resp != nil {
 			ended, counted := resp.GetEnd() != nil || resp.GetFarewellCommitted(), resp.GetHeartbeat() != 0
 			if err := sendResponse(stream, resp, sess, open.GetHello().GetFeatureLevel()); err != nil {
 				return err
@@ -324,6 +325,7 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 		case <-sess.wake:
 		case <-w.C():
 		case <-listed:
+		case <-sparesChanged:
 		}
 		list, listed = s.managers.get()
 		complete = s.cfg.Store.WatchedIndex() // before the changes are read

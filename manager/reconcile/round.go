@@ -50,6 +50,8 @@ type round struct {
 	newVolumes map[string]schedule.Volume
 	// storageIndex is the result of storage.
 	storageIndex *storageIndex
+	// inventories contains the results of inventory. They are not in nodes, because a new image does not change any plan.
+	inventories map[id.ID]*modelv1.ImageInventory
 	// lost is a node whose leases a preview counts as ended, or zero.
 	lost id.ID
 	// withUnknownVolumes and withUnknownTasks are created on first use.

@@ -47,6 +47,8 @@ type servicePlanner struct {
 	givenUp *store.Task
 	// missesVolume is true if a task waits for a pinned volume that the restored state does not know.
 	missesVolume bool
+	// failedOver is true if this plan has preferred the nodes with the image for a task.
+	failedOver bool
 }
 
 // overlappingTasks returns the tasks that should run in the slot until the new task of plan runs. It
@@ -310,6 +312,7 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
 	left, shortage := sp.startable(number, len(requests), o)
+	g = sp.preferringImage(g, number, requests[:left])
 	decided := sp.placeAroundBrokenPairs(g, requests[:left])
 	out, placeAsLastResort := sp.scheduler().Place(g, left-len(decided)), sp.lastResort(g)
 	places, chosen := make([]placement, len(requests)), out.Nodes

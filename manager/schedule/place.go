@@ -54,6 +54,9 @@ func (b *Board) PlaceOnFirstChoices(g *Group, n int) []id.ID {
 			placed = append(placed, node)
 		}
 	}
+	if few := min(n, len(placed)+g.NeedImage); few > len(placed) {
+		placed = placed[:len(b.placeAmong(g, placed[:len(placed):few], withImage))]
+	}
 	return b.placeAmong(g, placed, firstChoice)
 }
 
@@ -64,6 +67,7 @@ const (
 	firstChoice  choice = iota
 	secondChoice        // see Group.Avoids
 	lastChoice          // see Group.LastChoices
+	withImage           // the first choices in Group.WithImage
 )
 
 // choiceFor returns the rank of l for a new task of the group.
@@ -77,12 +81,19 @@ func (l *nodeLoad) choiceFor(g *Group) choice {
 	return firstChoice
 }
 
+func (l *nodeLoad) isAmong(g *Group, among choice) bool {
+	if among == withImage {
+		return g.WithImage[l.ID] && l.choiceFor(g) == firstChoice
+	}
+	return l.choiceFor(g) == among
+}
+
 // placeAmong fills placed up to its capacity with the nodes of one choice.
 func (b *Board) placeAmong(g *Group, placed []id.ID, among choice) []id.ID {
 	root := &branch{}
 	for _, l := range b.nodes {
 		root.count(g, l, 0)
-		if l.choiceFor(g) == among && l.accepts(g, filters) {
+		if l.isAmong(g, among) && l.accepts(g, filters) {
 			root.addNode(g, l, 0)
 		}
 	}
@@ -119,6 +130,12 @@ func (b *Board) Refusal(g *Group, node id.ID) (reason string, lacksResources boo
 		return "is not a member of the cluster", false
 	}
 	return l.reason(g, filters)
+}
+
+// Accepts reports whether node may get a further task of the group. It is faster than [Board.Refusal].
+func (b *Board) Accepts(g *Group, node id.ID) bool {
+	l := b.byID[node]
+	return l != nil && l.accepts(g, filters)
 }
 
 // PlaceWithPredecessor places one task of the group on the node of the task that it replaces, and

@@ -7,9 +7,9 @@
 //
 // Filters first exclude nodes by state, availability, the faults of package nodefault, feature level, networks,
 // constraints, platforms, devices, pinned and cluster volumes, reservations, ports and replicas per node. Nodes on which the tasks
-// fail come last. Before them come the nodes of a broken pair, if the tasks need other nodes. The scheduler then prefers the branch
-// of the spread preferences with the fewest tasks, then the node with the fewest tasks of
-// the service, then the fewest tasks in total, then the smallest id. It considers
+// fail come last. Before them come the nodes of a broken pair, if the tasks need other nodes. The caller can prefer the nodes that have
+// the image. The scheduler then prefers the branch of the spread preferences with the fewest tasks, then the node with the fewest
+// tasks of the service, then the fewest tasks in total, then the smallest id. It considers
 // reservations, not the actual use of resources.
 //
 // Balance returns the moves after which running tasks are where these rules would place them.
@@ -189,6 +189,10 @@ type Group struct {
 	Storage Storage
 	// Preferred are the nodes that Place tries first, in this order and whatever the spread.
 	Preferred []id.ID
+	// WithImage has the nodes that can start the tasks without a registry. Among the first choices, one call of Place tries them
+	// first for NeedImage tasks. GroupOf leaves both fields empty.
+	WithImage map[id.ID]bool
+	NeedImage int
 	// NeededOn has the nodes that get a task despite their availability, the constraints and a lack of disk space.
 	NeededOn map[id.ID]bool
 	// LastChoices are the nodes that get a task only if no other one does, each with the time of the last failure there.
