@@ -195,6 +195,8 @@ type clusterInfo struct {
 	ExternalCAs []externalCA `json:",omitempty"`
 	// AutoBalance reports whether the leader moves tasks to nodes where they have a better place.
 	AutoBalance bool `json:",omitempty"`
+	// SpareImages reports whether a second node keeps the image of each service that runs on only one node.
+	SpareImages bool `json:",omitempty"`
 	// DrainDeadline is the deadline of drains whose requests have none. It is negative for never.
 	DrainDeadline time.Duration `json:",omitempty"`
 	// ContainerDefaults is the version of the defaults of new services. It is 0 below feature level 3.
@@ -326,6 +328,7 @@ func newClusterInfo(c *modelv1.Cluster) *clusterInfo {
 		ExpiredGrace:       time.Duration(orDefault(s.GetExpiredGrace(), int64(30*24*time.Hour))),
 		DeadManagerRemoval: time.Duration(s.GetDeadManagerRemoval()),
 		AutoBalance:        s.GetAutoBalance(),
+		SpareImages:        s.GetSpareImages(),
 		DrainDeadline:      time.Duration(s.GetDrainDeadline()),
 		Autolock:           s.GetAutolock(), DataKey: max(1, c.GetDataKey().GetActive()), DataKeyRotation: dataKeyRotation(c),
 		RootRotation: c.GetRoot().GetRotation() != nil, ExternalCAs: externalCAs(c.GetRoot()),

@@ -136,6 +136,9 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	if c.AutoBalance {
 		field(2, "Automatic Balance", c.AutoBalance)
 	}
+	if c.SpareImages {
+		field(2, "Spare Images", c.SpareImages)
+	}
 	if c.DrainDeadline != 0 {
 		field(2, "Drain Deadline", clusterspec.FormatDrainDeadline(c.DrainDeadline))
 	}

@@ -150,11 +150,15 @@ func orEmpty(s *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 	return s
 }
 
-// firstSettings returns the settings of a new swarm. Its services get the latest defaults, unless the request names others.
+// firstSettings returns the settings of a new swarm. Its services get the latest defaults and spare images, unless the request
+// says otherwise.
 func firstSettings(requested *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 	s := proto.CloneOf(orEmpty(requested))
 	s.ContainerDefaults = cmp.Or(s.GetContainerDefaults(), clusterspec.LatestDefaults)
 	s.DefaultUserns = containerspec.StoredUserns(s.GetDefaultUserns(), modelv1.Userns_USERNS_HOST)
+	if s.SpareImages == nil {
+		s.SpareImages = new(true)
+	}
 	return s
 }
 

@@ -67,6 +67,7 @@ var flagsOfField = map[string][]string{
 	"ClusterSpec.auto_balance":       {"balance"},
 	"ClusterSpec.container_defaults": {"container-defaults"},
 	"ClusterSpec.default_userns":     {"default-userns"},
+	"ClusterSpec.spare_images":       {"spare-images"},
 	"ClusterSpec.drain_deadline":     {"drain-deadline"},
 	"ClusterSpec.exclusive_grace":    {"exclusive-grace"},
 	"ClusterSpec.networks":           {"data-path-*", "default-network", "default-addr-pool*"},

@@ -41,7 +41,7 @@ func rows(s *iostreams.Streams, images []*localv1.Image) []formatter.Row {
 		repository, tag := formatter.Repository(img.GetName())
 		out = append(out, formatter.Row{
 			"Repository": repository, "Tag": tag, "Digest": img.GetDigest(), "Size": formatter.Bytes(img.GetSize()),
-			"Pulled": ago(img.GetPulledAt(), now), "Used": ago(img.GetUsedAt(), now), "Use": use(img.GetUse()),
+			"Pulled": ago(img.GetPulledAt(), now), "Used": ago(img.GetUsedAt(), now), "Use": use(img),
 		})
 	}
 	return out
@@ -56,11 +56,13 @@ func ago(at, now int64) string {
 }
 
 // use describes how tasks use an image.
-func use(u localv1.ImageUse) string {
-	switch u {
-	case localv1.ImageUse_IMAGE_USE_RUNNING:
+func use(img *localv1.Image) string {
+	switch {
+	case img.GetUse() == localv1.ImageUse_IMAGE_USE_RUNNING:
 		return "running"
-	case localv1.ImageUse_IMAGE_USE_ENDED:
+	case img.GetSpare():
+		return "spare"
+	case img.GetUse() == localv1.ImageUse_IMAGE_USE_ENDED:
 		return "ended"
 	}
 	return "none"

@@ -17,7 +17,7 @@ func prune(s *iostreams.Streams) *cli.Command {
 		Name:  "prune",
 		Usage: "remove the images of this host that no task needs",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also remove images that only ended tasks used (a rollback pulls them again) and images that were not pulled for the swarm"},
+			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also remove images that only ended tasks used (a rollback pulls them again), spare images, and images that were not pulled for the swarm"},
 			&cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "do not ask for confirmation"},
 			conn.TimeoutFlag(conn.TaskTimeout),
 		},

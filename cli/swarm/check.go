@@ -19,7 +19,7 @@ func check(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "check",
 		Usage: "list where the swarm is weaker than it could be, and the commands that fix it",
-		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding other than volume-backups and node-loss. " +
+		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding other than volume-backups, node-loss and registry-loss. " +
 			"Read each command before you run it: a service can need what it removes. Replace words in capital letters.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "skip", Usage: "accept the risk of the check `NAME`, or with NAME:OBJECT only for that service, node, user or token"},
@@ -63,7 +63,7 @@ type finding struct {
 }
 
 // advisoryChecks set no exit code, because their findings are usual in a swarm that is secure, such as a pinned database.
-var advisoryChecks = []string{"volume-backups", "node-loss"}
+var advisoryChecks = []string{"volume-backups", "node-loss", "registry-loss"}
 
 // unskipped returns the advisory checks that the managers must run. In a large swarm, node-loss takes seconds.
 func unskipped(skip []string) []string {

@@ -73,6 +73,11 @@ var settings = []setting{
 		s.AutoBalance = text == "auto"
 		return want(text == "auto" || text == "off", "auto or off")
 	}},
+	{"spare-images", "on or off: let a second node keep the image of each service that runs on only one node, so that a failover does not need the registry", "on",
+		func(s *modelv1.ClusterSpec, text string) error {
+			s.SpareImages = new(text == "on")
+			return want(text == "on" || text == "off", "on or off")
+		}},
 	{"dead-manager-removal", "demote a manager that is unreachable for `TIME`, if at least three managers remain (off: never)", "off",
 		func(s *modelv1.ClusterSpec, text string) (err error) {
 			if text == "off" {

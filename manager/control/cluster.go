@@ -133,11 +133,14 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 }
 
 // completeSettings returns the settings to store for a request. Clients that do not know the container defaults, the default
-// user namespace or the settings for the certificates of services send none, and the swarm keeps the old ones.
+// user namespace, spare images or the settings for the certificates of services send none, and the swarm keeps the old ones.
 func completeSettings(old, requested *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 	spec := proto.CloneOf(requested)
 	spec.ContainerDefaults = cmp.Or(spec.GetContainerDefaults(), old.GetContainerDefaults())
 	spec.DefaultUserns = containerspec.StoredUserns(spec.GetDefaultUserns(), old.GetDefaultUserns())
+	if spec.SpareImages == nil && old.GetSpareImages() {
+		spec.SpareImages = new(true)
+	}
 	if spec.GetServiceCerts() == nil {
 		spec.ServiceCerts = old.GetServiceCerts()
 	} else if proto.Size(spec.GetServiceCerts()) == 0 {

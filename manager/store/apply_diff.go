@@ -56,6 +56,7 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	defaults := clusterspec.ContainerDefaults(spec)
 	t.addIf(clusterspec.ContainerDefaults(old) != defaults && featurelevel.OfCluster(b) >= featurelevel.Third, "container defaults %d", defaults)
 	t.addIf(old.GetDefaultUserns() != spec.GetDefaultUserns() && featurelevel.OfCluster(b) >= featurelevel.Fourth, "default userns %s", containerspec.UsernsName(spec.GetDefaultUserns()))
+	t.addIf(old.GetSpareImages() != spec.GetSpareImages() && featurelevel.OfCluster(b) >= featurelevel.Sixth, "spare images %s", onOff(spec.GetSpareImages()))
 	t.addIf(!a.GetChecksAddresses() && b.GetChecksAddresses(), "nodes check the addresses of containers")
 	t.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
 	t.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")

@@ -99,6 +99,18 @@ func (l *Lab) StartPrivateRegistry(ctx context.Context, user, password string, n
 	return nil
 }
 
+// StopPrivateRegistry ends the registry of StartPrivateRegistry. Its port then refuses connections.
+func (l *Lab) StopPrivateRegistry() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.private == nil {
+		return errors.New("lab: the private registry does not run")
+	}
+	stopped := l.private
+	l.private = nil
+	return stopped.Close()
+}
+
 // mirrorFor makes a host pull the images of docker.io from the registry. dir is the host's directory.
 func (r *registryServer) mirrorFor(dir string) error {
 	if err := os.MkdirAll(filepath.Join(dir, mirrorDir), 0o755); err != nil {

@@ -175,7 +175,7 @@ func (s *swarm) checkFindings() {
 		names, accept = append(names, name+" ("), accept+" --skip "+finding
 	}
 	s.MustExit(s.admin, s.code("## Check the swarm"), 1, names...)
-	s.do(accept+" --format '{{len .Findings}} findings'", "0 findings")
+	s.prints(recoveryLimit, accept+" --format '{{len .Findings}} findings'", "0 findings") // nodes may still pull spare images
 }
 
 // checkSwarmBackup checks that the bucket has a backup of the swarm, which the key on the desk opens.

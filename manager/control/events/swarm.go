@@ -167,6 +167,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "taskhistory", strconv.FormatInt(old.GetTaskHistory(), 10), strconv.FormatInt(now.GetTaskHistory(), 10))
 	addChange(out, "snapshotinterval", decimal(old.GetSnapshotInterval()), decimal(now.GetSnapshotInterval()))
 	addChange(out, "massexpiryguard", guard(old), guard(now))
+	addChange(out, "spareimages", onOff(old.GetSpareImages()), onOff(now.GetSpareImages()))
 	addChange(out, "autobalance", onOff(old.GetAutoBalance()), onOff(now.GetAutoBalance()))
 	addChange(out, "datapathencryption", encryption(old), encryption(now))
 	addChange(out, "datapathport", decimal(uint64(old.GetNetworks().GetDataPathPort())), decimal(uint64(now.GetNetworks().GetDataPathPort())))

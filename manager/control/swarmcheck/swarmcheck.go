@@ -59,6 +59,7 @@ func checks(replaced floating.Replaced) []check {
 		{"volume-backups", high, "the loss of one disk loses the data of these volumes", volumeBackups},
 		{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
 		{"node-loss", medium, "these services lose tasks or data with one node", nodeLoss},
+		{"registry-loss", medium, "these services cannot fail over to another node without their registry", registryLoss},
 		{"floating-addresses", medium, "clients can lose these addresses, now or with the failure of one host", addresses},
 		{"older-versions", medium, "these services lack the current data of a secret or config, so they can have a revoked password or an expiring certificate", olderVersions},
 		{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
@@ -78,7 +79,7 @@ func checks(replaced floating.Replaced) []check {
 }
 
 // advisory lists the checks that run only on request, see CheckSwarmRequest.
-var advisory = []string{"volume-backups", "node-loss"}
+var advisory = []string{"volume-backups", "node-loss", "registry-loss"}
 
 // Run returns the result of each check, the worst first. Of the advisory checks, it runs the requested ones.
 func Run(snap *store.Snapshot, replaced floating.Replaced, requested []string) (results []*controlv1.SwarmCheck) {
