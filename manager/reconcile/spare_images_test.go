@@ -278,6 +278,26 @@ func TestAFailoverGoesStraightToTheSpareImage(t *testing.T) {
 	}
 }
 
+func TestAServiceWithAClusterVolumeFailsOverToASpareThatReachesTheVolume(t *testing.T) {
+	runStorage(t, func(c *storageCluster) {
+		c.listImages(3, true)
+		c.createVolume("data")
+		c.createFrom(1, 1, mounting("data"))
+		c.wantOn(1, 0)
+		for _, faulty := range []int{2, 1} {
+			c.hosts[faulty].plugin.Fault, c.hosts[3-faulty].plugin.Fault = "no socket", ""
+			if c.rest(); c.puller() == faulty {
+				t.Errorf("node %d pulls the spare image, although its plugin does not work", faulty)
+			}
+		}
+		c.hosts[1].plugin.Fault = ""
+		c.giveKeys(2, imagekey.Public(alpine))
+		c.rest()
+		c.node(0, withAvailability(modelv1.Availability_AVAILABILITY_DRAIN))
+		c.wantOn(1, 2)
+	})
+}
+
 func TestAFailoverOfSeveralReplicasStillSpreadsThem(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 3, nil)
