@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagekey"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -255,7 +256,13 @@ func TestAFailedSparePullGoesToAtMostThreeNodesWithRoom(t *testing.T) {
 func TestAFailoverGoesStraightToTheSpareImage(t *testing.T) {
 	t.Parallel()
 	for name, leave := range map[string]func(*fakeAgents){
-		"lost":    func(f *fakeAgents) { f.cutPower(0) },
+		"lost": func(f *fakeAgents) { f.cutPower(0) },
+		"silent, then lost": func(f *fakeAgents) {
+			f.hang = anyTask
+			f.silence(0, phrase.Silence(false, false))
+			f.settleFor(5 * time.Second)
+			f.cutPower(0)
+		},
 		"drained": func(f *fakeAgents) { f.w.node(0, withAvailability(modelv1.Availability_AVAILABILITY_DRAIN)) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -35,7 +35,7 @@ func failoverWithPull(ctx context.Context, env *environment) error {
 	if err := env.hosts.Lab.PushImages(ctx, slowImage); err != nil {
 		return err
 	}
-	if _, err := manager.Run(ctx, "ctl node update --availability pause "+spare.Name()+
+	if _, err := manager.Run(ctx, "ctl swarm update --spare-images off && ctl node update --availability pause "+spare.Name()+
 		" && ctl service create -q --name web --constraint node.role==worker --stop-grace-period 1s --init --entrypoint sleep "+slowImage+" 1000000"); err != nil {
 		return err
 	}
