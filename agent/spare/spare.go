@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
@@ -48,6 +49,8 @@ const (
 	firstPause, maxPause = 30 * time.Second, 30 * time.Minute
 	// busyPause is the pause while tasks pull images.
 	busyPause = 2 * time.Second
+	// patience is the time for which the pulls of tasks can delay a spare image before that is a fault. The managers then ask another node.
+	patience = 10 * time.Minute
 )
 
 // Runtime is a container runtime that has images.
@@ -84,6 +87,7 @@ type pull struct {
 	service  id.ID
 	query    imagekey.Query
 	registry string
+	askedAt  time.Time
 	retry
 	cancel context.CancelFunc // not nil while the pull runs
 }
@@ -143,7 +147,7 @@ func (k *Keeper) Set(list *dispatchv1.SpareImages) {
 			continue
 		}
 		registry, _, _ := strings.Cut(img.GetImage(), "/") // the managers store complete names
-		k.pulls = append(k.pulls, &pull{asked: img, service: service, query: query, registry: registry, retry: retry{at: time.Now().Add(settleTime)}})
+		k.pulls = append(k.pulls, &pull{asked: img, service: service, query: query, registry: registry, askedAt: time.Now(), retry: retry{at: time.Now().Add(settleTime)}})
 	}
 	for _, p := range former {
 		if p.cancel != nil {
@@ -291,6 +295,11 @@ func (k *Keeper) record(p *pull, err error, cancelled bool) (pause time.Duration
 	defer k.mu.Unlock()
 	p.cancel = nil
 	hadFault := p.err != nil
+	yields := errors.Is(err, exec.ErrTaskPulls) || errors.Is(err, exec.ErrSpareYielded)
+	if yields && !hadFault && time.Since(p.askedAt) > patience {
+		p.err = fmt.Errorf("the pulls of tasks have come first for %v", patience)
+		wait.Notify(k.faultsChanged)
+	}
 	switch {
 	case cancelled:
 		return 0, false

@@ -188,3 +188,14 @@ func TestAFullDiskIsAFaultAndThePullOfATaskIsNone(t *testing.T) {
 		}
 	})
 }
+
+func TestASpareImageThatAlwaysYieldsBecomesAFault(t *testing.T) {
+	withKeeper(t, func(t *testing.T, k *Keeper, f *fakeRuntime) {
+		f.with(func() { f.err = exec.ErrSpareYielded })
+		k.Set(asking("registry.test/a"))
+		pass(patience + time.Minute)
+		if got := k.Inventory().GetFaults(); len(got) != 1 {
+			t.Errorf("got the faults %v, want one", got)
+		}
+	})
+}

@@ -36,8 +36,14 @@ func Private(name string, service id.ID) uint64 {
 
 // Loaded returns the keys of an image that does not come from a registry. A service can name such an image by its digest too.
 func Loaded(name, digest string) []uint64 {
-	return []uint64{hash("loaded " + name), hash("loaded " + byDigest(name, digest))}
+	return []uint64{hash("loaded " + name), hash("loaded " + byDigest(name, digest)), buildPrefix(name) | hash(digest)&digestBits}
 }
+
+// digestBits are the bits of a build key that depend on the digest. The others depend on the name, so a search finds the build that a
+// node has under a name.
+const digestBits = 1<<32 - 1
+
+func buildPrefix(name string) uint64 { return hash("build "+name) &^ digestBits }
 
 func hash(text string) uint64 {
 	sum := sha256.Sum256([]byte(text))
@@ -54,11 +60,11 @@ func byDigest(name, digest string) string {
 }
 
 // A Query searches inventories for the image of one service. A nil inventory is empty.
-type Query struct{ public, private, loaded uint64 }
+type Query struct{ public, private, loaded, build uint64 }
 
 // For returns the query for the image in a template of a service.
 func For(image string, service id.ID) Query {
-	q := Query{public: Public(image), private: Private(image, service), loaded: hash("loaded " + image)}
+	q := Query{public: Public(image), private: Private(image, service), loaded: hash("loaded " + image), build: buildPrefix(image)}
 	if _, digest, pinned := strings.Cut(image, "@"); pinned {
 		q.loaded = hash("loaded " + byDigest(image, digest))
 	}
@@ -68,6 +74,16 @@ func For(image string, service id.ID) Query {
 // In reports whether a node can start the image for the service without a registry.
 func (q Query) In(inv *modelv1.ImageInventory) bool {
 	return contains(inv, q.public) || contains(inv, q.private) || q.LoadedIn(inv)
+}
+
+// SameIn is In for the image that the node with the inventory home runs. If that image was loaded, only the same build counts, because
+// no registry says what its name means.
+func (q Query) SameIn(inv, home *modelv1.ImageInventory) bool {
+	keys := home.GetKeys()
+	if at, _ := slices.BinarySearch(keys, q.build); q.LoadedIn(home) && at < len(keys) && keys[at]&^digestBits == q.build {
+		return contains(inv, keys[at])
+	}
+	return q.In(inv)
 }
 
 // LoadedIn reports whether a node has the image, but not from a registry.

@@ -38,7 +38,7 @@ func TestAQueryFindsOnlyAnImageThatItsServiceCanStart(t *testing.T) {
 func TestKeysNeverChange(t *testing.T) {
 	t.Parallel()
 	got := append([]uint64{Public("a"), Private("a", id.ID{})}, Loaded("a", "d")...)
-	if want := []uint64{0xc97e792649cd08dd, 0x7aebe53532cd1789, 0x428ee9ef96f00aa6, 0x2085e2fe62d081f9}; !slices.Equal(got, want) {
+	if want := []uint64{0xc97e792649cd08dd, 0x7aebe53532cd1789, 0x428ee9ef96f00aa6, 0x2085e2fe62d081f9, 0xd6c313e743f01689}; !slices.Equal(got, want) {
 		t.Errorf("got %#x, want %#x", got, want)
 	}
 }

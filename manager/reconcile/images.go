@@ -23,20 +23,32 @@ func (sp *servicePlanner) preferringImage(g *schedule.Group, number uint64, requ
 			failed++
 		}
 	}
-	if failed == 0 && !sp.failsOver(g, requests) {
+	failsOver := sp.failsOver(g, requests)
+	if failed == 0 && !failsOver {
 		return g
 	}
 	sp.failedOver = true
 	g = new(*g)
 	g.WithImage, g.NeedImage = make(map[id.ID]bool), max(1, failed)
+	var home *modelv1.ImageInventory
+	if failsOver {
+		home = sp.inventory(sp.replacedNode(requests[0].slot))
+	}
 	for node := range sp.nodes {
-		if query.In(sp.inventory(node)) {
+		if query.SameIn(sp.inventory(node), home) {
 			g.WithImage[node] = true
 		}
 	}
 	for _, t := range sp.tasks { // for older agents, and below feature level 6
 		if failed > 0 && (t.RanAt != 0 || t.HadContainer()) && sp.inventory(t.Node) == nil && sp.image(t.Revision) == sp.image(number) {
 			g.WithImage[t.Node] = true
+		}
+	}
+	if len(g.LastChoices) < 2 { // the fault of one node must not put two replicas on another one
+		for _, t := range sp.tasks {
+			if isPlaced(t) && !slices.ContainsFunc(requests, func(r placementRequest) bool { return r.slot == t.Slot }) {
+				delete(g.WithImage, t.Node)
+			}
 		}
 	}
 	return g

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"maps"
 	"slices"
 	"strings"
 
@@ -23,7 +24,7 @@ import (
 
 const (
 	// maxSparePulls limits the nodes that are asked to pull the same spare image. A further node is asked only while all earlier
-	// ones report a fault. Nodes without room do not count, because they do not ask the registry.
+	// ones report a fault.
 	maxSparePulls = 3
 	// maxSpareBytes limits the list of one node, so that it fits into a message. The node does not get the further images.
 	maxSpareBytes = 512 << 10
@@ -118,16 +119,51 @@ func registryAuth(svc *modelv1.Service, image string) *modelv1.RegistryAuth {
 // depends only on snap, so all managers choose the same nodes. It also describes a swarm that does not keep spare images.
 func Spares(snap *store.Snapshot) (spares []Spare) {
 	r := NewPreview(snap).round
+	byHome := make(map[id.ID][]spareNeed)
 	for svc := range r.snap.Services() {
 		if !svc.GetRemoving() && svc.GetSpec().GetReplicated().GetReplicas() > 0 {
-			spares = append(spares, r.plannerOf(idOf(svc.GetId())).spares()...)
+			for _, need := range r.plannerOf(idOf(svc.GetId())).spareNeeds() {
+				byHome[need.task.Node] = append(byHome[need.task.Node], need)
+			}
 		}
+	}
+	for _, home := range slices.SortedFunc(maps.Keys(byHome), id.Compare) {
+		spares = append(spares, r.sparesOfNode(byHome[home])...)
 	}
 	return spares
 }
 
-// spares returns the result of Spares for one service.
-func (sp *servicePlanner) spares() (spares []Spare) {
+// A spareNeed is a task whose image needs a second copy. settled is false if the task does not run, or its service is moving.
+type spareNeed struct {
+	planner *servicePlanner
+	task    *store.Task
+	settled bool
+}
+
+// sparesOfNode returns the spares for the tasks of one node. These tasks fail over together, so each takes room from the later ones.
+func (r *round) sparesOfNode(needs []spareNeed) (spares []Spare) {
+	tookRoom := false
+	for i, need := range needs {
+		g := need.planner.spareGroup(need.task)
+		s := need.planner.spare(need, g)
+		spares = append(spares, s)
+		node := s.Holder
+		if len(s.Pulls) > 0 {
+			node = s.Pulls[len(s.Pulls)-1].Node
+		}
+		if g.NeedsRoom() && !node.IsZero() && !s.Home.IsZero() && i < len(needs)-1 {
+			r.scheduler().PlaceOn(g, node)
+			tookRoom = true
+		}
+	}
+	if tookRoom {
+		r.board = nil
+	}
+	return spares
+}
+
+// spareNeeds returns a task for each image of the service that needs a second copy.
+func (sp *servicePlanner) spareNeeds() (needs []spareNeed) {
 	var home id.ID
 	var started, starting []*store.Task
 	for t := range sp.snap.TasksByService(sp.id) {
@@ -147,12 +183,12 @@ func (sp *servicePlanner) spares() (spares []Spare) {
 	}
 	for _, t := range started {
 		image := sp.image(t.Revision)
-		known := slices.ContainsFunc(spares, func(s Spare) bool { return s.Image == image })
+		known := slices.ContainsFunc(needs, func(n spareNeed) bool { return sp.image(n.task.Revision) == image })
 		if !known && image != backupspec.Image && len(t.Volumes) == 0 && !sp.hasPinnedVolumes(t.Revision, t.Slot) {
-			spares = append(spares, sp.spare(t, settled))
+			needs = append(needs, spareNeed{sp, t, settled})
 		}
 	}
-	return spares
+	return needs
 }
 
 // hasStarted reports whether t runs, or has run and waits for its restart. A program that fails now and then must not
@@ -168,31 +204,49 @@ func (sp *servicePlanner) hasStarted(t *store.Task) bool {
 	return again
 }
 
-// spare returns the Spare for the image of t.
-func (sp *servicePlanner) spare(t *store.Task, settled bool) Spare {
+// spare returns the Spare for a need. g has the requirements of the next task.
+func (sp *servicePlanner) spare(need spareNeed, g *schedule.Group) Spare {
+	t := need.task
 	s := Spare{Service: sp.id, Image: sp.image(t.Revision), Home: t.Node}
-	g, query := sp.spareGroup(t), imagekey.For(s.Image, sp.id)
+	query := imagekey.For(s.Image, sp.id)
 	var holders, others []id.ID
-	for node := range sp.nodes {
-		switch {
-		case node == s.Home:
-		case !query.In(sp.inventory(node)):
-			others = append(others, node)
-		case sp.couldTakeOver(g, node) || sp.isReconnecting(g, node):
+	for _, node := range sp.nextNodes(t, g) {
+		if query.SameIn(sp.inventory(node), sp.inventory(s.Home)) {
 			holders = append(holders, node)
+		} else if sp.couldTakeOver(g, node) {
+			others = append(others, node)
 		}
 	}
 	if len(holders) > 0 {
 		s.Holder = sp.rankForSpare(holders, func(node id.ID) bool { return sp.couldTakeOver(g, node) })[0]
 		return s
 	}
-	others = slices.DeleteFunc(others, func(node id.ID) bool { return !sp.couldTakeOver(g, node) })
 	previous := imagekey.For(sp.image(sp.formerRevision(t.Revision)), sp.id) // the images probably share layers
 	s.Candidates = sp.rankForSpare(others, func(node id.ID) bool { return previous.In(sp.inventory(node)) })
-	if s.Obstacle = sp.spareObstacle(s, query, settled); s.Obstacle == 0 {
+	if s.Obstacle = sp.spareObstacle(s, query, need.settled); s.Obstacle == 0 {
 		s.Pulls = sp.sparePulls(s.Candidates, query)
 	}
 	return s
+}
+
+// nextNodes returns the nodes to which the slot of t could fail over. Like the scheduler, it uses a node on which the slot has failed,
+// or that the group avoids, only if no other one is left.
+func (sp *servicePlanner) nextNodes(t *store.Task, g *schedule.Group) []id.ID {
+	var first, last []id.ID
+	for node, f := range sp.nodes {
+		hasFailed := slices.ContainsFunc(t.Memory.GetFailures(), func(x *modelv1.TaskFailures) bool { return idOf(x.GetNode()) == node })
+		switch {
+		case node == t.Node, !sp.couldTakeOver(g, node) && !sp.isReconnecting(g, node):
+		case hasFailed, g.Avoids(&f.place):
+			last = append(last, node)
+		default:
+			first = append(first, node)
+		}
+	}
+	if len(first) == 0 {
+		return last
+	}
+	return first
 }
 
 // formerRevision returns the revision that the service has run before the given one, or 0.
@@ -276,7 +330,6 @@ func (sp *servicePlanner) spareObstacle(s Spare, query imagekey.Query, settled b
 // sparePulls returns the candidates up to the first one that has not reported a fault. The nodes with a fault keep trying, and
 // so keep their reports. Otherwise the pull would go back and forth between two nodes.
 func (sp *servicePlanner) sparePulls(candidates []id.ID, query imagekey.Query) (pulls []SparePull) {
-	failed := 0
 	for _, node := range candidates {
 		inventory := sp.inventory(node)
 		if inventory == nil {
@@ -284,10 +337,7 @@ func (sp *servicePlanner) sparePulls(candidates []id.ID, query imagekey.Query) (
 		}
 		fault := query.FaultIn(inventory)
 		pulls = append(pulls, SparePull{node, fault})
-		if !fault.GetNoRoom() {
-			failed++
-		}
-		if fault == nil || failed == maxSparePulls {
+		if fault == nil || len(pulls) == maxSparePulls {
 			break
 		}
 	}

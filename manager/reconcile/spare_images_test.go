@@ -232,7 +232,7 @@ func TestANodeHasTheCredentialsOnlyUntilItHasTheSpareImage(t *testing.T) {
 	})
 }
 
-func TestAFailedSparePullGoesToAtMostThreeNodesWithRoom(t *testing.T) {
+func TestAFailedSparePullGoesToAtMostThreeNodes(t *testing.T) {
 	runCluster(t, 10, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.listImages(10, true)
 		tc.create(1, 1, nil)
@@ -240,7 +240,7 @@ func TestAFailedSparePullGoesToAtMostThreeNodesWithRoom(t *testing.T) {
 		full := tc.puller()
 		tc.failSpare(full, true)
 		var pull []int
-		for _, want := range []int{2, 3, 4, 4} {
+		for _, want := range []int{2, 3, 3} {
 			if pull, _ = tc.spareNodes(); len(pull) != want {
 				t.Fatalf("nodes %v pull, want %d", pull, want)
 			}
@@ -371,6 +371,82 @@ func TestWithOlderAgentsTheTaskHistoryShowsWhoHasTheImage(t *testing.T) {
 }
 
 // BenchmarkSpareImages plans for 1,000 services with one task each on 50 nodes, after all spare images are pulled.
+func TestServicesThatFailOverTogetherDoNotCountOnTheSameRoom(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.giveMemory(1, 10)
+		for service := 1; service <= 2; service++ {
+			tc.create(service, 1, func(_ *modelv1.Service, m *modelv1.TaskTemplate) { m.Reservations = &modelv1.Resources{MemoryBytes: 5} })
+		}
+		f.settleFor(time.Minute)
+		tc.node(1, nil)
+		tc.node(2, nil)
+		tc.giveMemory(3, 10)
+		tc.describe(1, func(d *modelv1.NodeDescription) { d.Resources.MemoryBytes = 7 })
+		tc.listImages(3, true)
+		tc.giveKeys(1, imagekey.Public(alpine))
+		spares := Spares(tc.store.Snapshot())
+		if len(spares) != 2 || spares[0].Holder != nodeID(1) || len(spares[1].Pulls) != 1 || spares[1].Pulls[0].Node != nodeID(2) {
+			t.Errorf("got %+v, want node 1 for the first service, and a pull on node 2 for the second", spares)
+		}
+	})
+}
+
+func TestOneNodeThatRejectsATaskDoesNotPutTwoReplicasTogether(t *testing.T) {
+	for name, tt := range map[string]struct{ rejecting, want []int }{
+		"one node":  {rejecting: []int{1}, want: []int{0, 2}},
+		"two nodes": {rejecting: []int{1, 2}, want: []int{0, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 4, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+				tc.create(1, 1, nil)
+				f.settleFor(time.Minute)
+				tc.listImages(4, false)
+				tc.giveKeys(0, imagekey.Public(alpine))
+				f.reject = func(t *store.Task) bool { return slices.Contains(tt.rejecting, int(t.Node[15])) }
+				tc.scale(1, 2)
+				f.settleFor(time.Minute)
+				if got := tc.runningNodes(); !slices.Equal(got, tt.want) {
+					t.Errorf("the tasks run on %v, want %v", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyTheSameBuildOfALoadedImageIsItsSpare(t *testing.T) {
+	runCluster(t, 5, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.listImages(5, true)
+		tc.create(1, 1, nil)
+		f.settleFor(time.Minute)
+		tc.giveKeys(0, imagekey.Loaded(alpine, "sha256:new")...)
+		tc.giveKeys(1, imagekey.Loaded(alpine, "sha256:old")...)
+		tc.giveKeys(2, imagekey.Public(alpine))
+		if s := Spares(tc.store.Snapshot())[0]; s.Obstacle != SpareLoaded {
+			t.Errorf("got %+v, want no node with the loaded image", s)
+		}
+		tc.giveKeys(4, imagekey.Loaded(alpine, "sha256:new")...)
+		tc.wantKeeper("after the load", 4)
+		f.cutPower(0)
+		f.settleFor(time.Minute)
+		if got := tc.runningNodes(); !slices.Equal(got, []int{4}) {
+			t.Errorf("the task runs on %v, want 4", got)
+		}
+	})
+}
+
+func TestANodeThatHasRejectedTheTaskIsNotItsOnlySpare(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.listImages(3, true)
+		tc.giveKeys(0, imagekey.Public(alpine))
+		f.reject = func(t *store.Task) bool { return t.Node == nodeID(0) }
+		tc.create(1, 1, nil)
+		f.settleFor(time.Hour)
+		if got := tc.puller(); got != 2 {
+			t.Errorf("node %d pulls the spare image, want 2", got)
+		}
+	})
+}
+
 func BenchmarkSpareImages(b *testing.B) {
 	const nodes, services = 50, 1000
 	tc := newTestCluster(b)
