@@ -137,3 +137,11 @@ func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 		t.Errorf("the overlapping successor gets node %v, want %v, which has the image", got.Nodes[1], prepared.Node)
 	}
 }
+
+func TestADrainOfANodeThatIsDownLeavesTheMinimumIfNoOtherNodeTakesTheTask(t *testing.T) {
+	t.Parallel()
+	drained := nodes(func(n *Node) { down(n); drain(n) })
+	tasks := func() []Task { return []Task{newTask(1, 1, isMovable), newTask(2, 2, isMovable)} }
+	checkHandover(t, handoverCase{name: "no other node", svc: svc(2, minAvailable(1)), nodes: drained, prospect: NoNode, tasks: tasks(), want: "1: hold r1; 2: hold r1"})
+	checkHandover(t, handoverCase{name: "another node", svc: svc(2, minAvailable(1)), nodes: drained, tasks: tasks(), want: "1: make r1, stop 1; 2: make r1, stop 2"})
+}

@@ -23,10 +23,10 @@ func (p *planner) counts(t *Task) bool {
 }
 
 // mayServe reports whether the stop of t could cost its service an available task. Unlike serves, it is also true on a node that is
-// silent for a moment, and for a kept task with a pin. It does not read the class of t.
+// silent for a moment, and for a kept task that no other node can take. It does not read the class of t.
 func (p *planner) mayServe(t *Task) bool {
 	n := p.Nodes[t.Node]
-	isLost := t.ProgramEnded || n.down() && (!t.Kept || t.Movable) || n.ShutsDown
+	isLost := t.ProgramEnded || n.down() && (!t.Kept || t.Movable && p.prospect(t, t.Revision) == HasNode) || n.ShutsDown
 	return t.Role == roleIncumbent && taskstate.Available(t.Observed, t.Readiness) && !isLost
 }
 

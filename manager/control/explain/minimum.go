@@ -15,7 +15,8 @@ func (e *explainer) blockedUpdate(svc *modelv1.Service) {
 	if why := svc.GetUpdate().GetBlocked(); why != "" {
 		e.add(rankDegraded, fmt.Sprintf("%s: its update waits, because %s", name, why), "ctl service ps "+name,
 			"the update continues when more tasks are available",
-			fmt.Sprintf("to continue now, lower the number: ctl service update --min-available N %s", name))
+			"if the new version is why tasks are missing: ctl service rollback "+name,
+			fmt.Sprintf("otherwise, to continue now, lower the number: ctl service update --min-available N %s", name))
 	}
 }
 
