@@ -69,12 +69,12 @@ func (r *round) inventory(node id.ID) *modelv1.ImageInventory {
 	return r.inventories[node]
 }
 
-// lastPullFailed reports whether the last task of the revision in a slot was rejected by a node that lacks the image.
+// lastPullFailed reports whether the last task with the image of the revision in a slot was rejected by a node that lacks the image.
 func (sp *servicePlanner) lastPullFailed(number, slot uint64, query imagekey.Query) bool {
 	from, _ := slices.BinarySearchFunc(sp.tasks, slot, compareSlot)
 	to, _ := slices.BinarySearchFunc(sp.tasks, slot+1, compareSlot)
 	for _, t := range slices.Backward(sp.tasks[from:to]) {
-		if t.Revision != number || t.Node.IsZero() {
+		if t.Node.IsZero() || sp.image(t.Revision) != sp.image(number) {
 			continue
 		}
 		if t.Observed != taskstate.Rejected {

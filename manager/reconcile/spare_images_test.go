@@ -447,6 +447,24 @@ func TestANodeThatHasRejectedTheTaskIsNotItsOnlySpare(t *testing.T) {
 	})
 }
 
+func TestAFailedPullAlsoCountsForTheNextUpdateWithThatImage(t *testing.T) {
+	runCluster(t, 4, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.listImages(4, false)
+		tc.giveKeys(3, imagekey.Public(alpine))
+		tc.create(1, 1, nil)
+		f.settleFor(time.Minute)
+		tc.node(0, withAvailability(modelv1.Availability_AVAILABILITY_PAUSE))
+		f.reject = func(t *store.Task) bool { return t.Node != nodeID(3) }
+		for force := range uint64(2) {
+			tc.edit(1, &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: alpine}, Force: force + 1}, nil)
+			f.settleFor(time.Minute)
+		}
+		if got := tc.tasks(1, runsRevision(3)); len(got) != 1 {
+			t.Errorf("tasks %v, want one that runs the second update", tc.tasks(1, anyTask))
+		}
+	})
+}
+
 func BenchmarkSpareImages(b *testing.B) {
 	const nodes, services = 50, 1000
 	tc := newTestCluster(b)
