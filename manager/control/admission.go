@@ -262,6 +262,7 @@ func (a *admission) warn() error {
 	if a.old == nil {
 		a.warnings = slices.Concat(a.warnings, networkWarnings(snap, target), exclusiveWarnings(snap, a.spec))
 	}
+	a.warnings = append(a.warnings, lostTaskWarnings(snap, a.old, a.svc)...)
 	if a.svc.GetTarget() != a.old.GetTarget() {
 		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
 			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target),

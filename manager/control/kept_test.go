@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -81,4 +84,43 @@ func TestTheViewsNameTheLostNodeOfATaskWithoutAPin(t *testing.T) {
 			t.Errorf("the reason of the kept task is %q, want its node: Docker's API tells a kept task by its reason", got)
 		}
 	})
+}
+
+func TestAChangeThatDoesNotWaitForASilentNodeWarnsOfItsTasks(t *testing.T) {
+	t.Parallel()
+	const stillRuns, losesAll = "can keep running unchanged until their nodes answer again", "loses all its available tasks"
+	for name, tt := range map[string]struct {
+		replicas uint64
+		volume   string
+		want     []string
+	}{
+		"scale up":                       {replicas: 3},
+		"scale to 0":                     {replicas: 0, volume: "data{{.Task.Slot}}", want: []string{stillRuns}},
+		"scale down":                     {replicas: 1, volume: "data", want: []string{stillRuns}},
+		"scale down to the slot with it": {replicas: 1, volume: "data{{.Task.Slot}}", want: []string{stillRuns, losesAll}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 2)
+				w.EnableHandovers()
+				req := web()
+				req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 2}}
+				req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: tt.volume, Target: "/data"}}
+				for n := range byte(2) {
+					w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+				}
+				service := w.Create(req)
+				w.Settle(nil)
+				w.MarkDown(slices.Collect(w.snapshot().TasksBySlot(service, 1))[0].Node[15], now(w.snapshot()))
+				svc := proto.CloneOf(w.snapshot().Service(service))
+				svc.Spec.GetReplicated().Replicas = tt.replicas
+				resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: id.New().Bytes(), Ref: "web", Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec()})
+				for _, text := range []string{stillRuns, losesAll} {
+					if err != nil || strings.Contains(strings.Join(resp.GetWarnings(), "\n"), text) != slices.Contains(tt.want, text) {
+						t.Errorf("got %v, %v; want the warnings %q", resp, err, tt.want)
+					}
+				}
+			})
+		})
+	}
 }

@@ -47,7 +47,7 @@ func mayOutlastLoss(snap *store.Snapshot, t *store.Task) bool {
 		return false
 	}
 	// A restored state can be older than the end of t, and than a move of the volume.
-	return n != nil && !hasStopped(n.GetStatus()) && !snap.AwaitsVolumes(n)
+	return n != nil && !HasStopped(n.GetStatus()) && !snap.AwaitsVolumes(n)
 }
 
 // KeptWithoutPin reports whether t, which no pin holds, keeps its slot although its node is Down. It does so until a successor is prepared,

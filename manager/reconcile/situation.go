@@ -64,7 +64,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		KeepsLastCompleted: sp.snap.FeatureLevel() >= featurelevel.Fifth,
 		KeepsFallback:      sp.snap.FeatureLevel() >= featurelevel.Fifth,
 		Replaceable:        func(task id.ID) bool { return sp.replaceable(sp.snap.Task(task), o) },
-		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
+		SlotsHaveData:      SlotsHaveData(sp.template(target.number)),
 		BacksUp:            len(SnapshotVolumes(sp.snap, sp.service, servicemode.LastRun(sp.service).GetRevision(), 1)) > 0,
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
@@ -89,6 +89,11 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 
 func (sp *servicePlanner) template(number uint64) *modelv1.TaskTemplate {
 	return sp.snap.Revision(sp.id, number).GetTemplate()
+}
+
+// SlotsHaveData reports whether each slot has a volume of its own. A scale down then keeps the lowest slots.
+func SlotsHaveData(t *modelv1.TaskTemplate) bool {
+	return slices.ContainsFunc(t.GetContainer().GetMounts(), belongsToSlot)
 }
 
 func belongsToSlot(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(), ".Task.Slot") }

@@ -83,7 +83,7 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 		history: string(n.GetDescription().GetHistory()),
 		reap: reap.Node{
 			Down:      n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN,
-			Stopped:   hasStopped(n.GetStatus()),
+			Stopped:   HasStopped(n.GetStatus()),
 			LostSince: n.GetStatus().GetLostSince(),
 		},
 	}
@@ -119,9 +119,9 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	return f
 }
 
-// hasStopped reports whether a node has announced the end of its containers before it became Down. Package dispatch deletes the
+// HasStopped reports whether a node has announced the end of its containers before it became Down. Package dispatch deletes the
 // announcement of a shutdown whose end the node has not reported.
-func hasStopped(s *modelv1.NodeStatus) bool {
+func HasStopped(s *modelv1.NodeStatus) bool {
 	switch s.GetFarewell() {
 	case modelv1.Farewell_FAREWELL_HOST_DOWN, modelv1.Farewell_FAREWELL_LEAVING:
 		return s.GetState() == modelv1.NodeState_NODE_STATE_DOWN
