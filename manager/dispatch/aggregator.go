@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/exclusive"
 	"github.com/skep-project/skep/manager/store"
