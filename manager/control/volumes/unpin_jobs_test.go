@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/backup"
@@ -94,6 +96,23 @@ func TestAJobThatWaitsBetweenItsRunsIsNamedUntilItContinues(t *testing.T) {
 			if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || strings.Contains(got, "service db continue with the files on node dev02") != want {
 				w.Errorf("the pin warns %q, %v; want the job in it: %v", got, err, want)
 			}
+		}
+	})
+}
+
+func TestTheEndedRunOfAWaitingJobDoesNotKeepAnUnpinnedCopy(t *testing.T) {
+	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
+		w.pin("data")
+		w.Create(job)
+		w.Settle(swarmtest.Ends(taskstate.Complete, ""))
+		w.nodes[3][0].Tasks = w.tasksOn(3)
+		if len(w.nodes[3][0].GetTasks()) == 0 {
+			w.Fatal("the job has not run on dev03")
+		}
+		w.WantRefusal(w.removeVolume("dev03/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+		w.unpin()
+		if err := w.removeVolume("dev03/data"); err != nil {
+			w.Errorf("got %v, want that the copy is deleted, because the next run waits for a pin", err)
 		}
 	})
 }

@@ -81,7 +81,7 @@ func isLive(snap *store.Snapshot, task []byte) bool {
 }
 
 // checkUnused returns an error if a service needs a volume. A service does not need the copy of an ended task whose successor
-// runs on another node.
+// runs on another node, or waits for the next pin.
 func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
 	name, tasks := v.GetVolume().GetName(), v.GetVolume().GetTasks()
 	if len(v.GetServices()) == 0 {
@@ -95,7 +95,8 @@ func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) erro
 	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
 	rest := &controlv1.VolumeView{Volume: awaited, Node: v.GetNode()}
 	addUsers(snap, rest)
-	services := rest.GetServices()
+	waiting := waitingJobs(snap, name)
+	services := slices.DeleteFunc(rest.GetServices(), func(service string) bool { return slices.Contains(waiting, service) })
 	if len(services) == 0 {
 		return nil
 	}
