@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -150,6 +151,14 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 		{name: "no replicas", ref: "web", cause: "web: its number of replicas is 0", command: "ctl service scale web=1",
 			fault: func(w *world) {
 				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.GetReplicated().Replicas = 0 })
+			}},
+		{name: "no replicas, with a minimum", ref: "web", cause: "web: its number of replicas is 0", command: "ctl service scale web=3",
+			fault: func(w *world) {
+				w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.MinAvailable = new(uint64(2)) })
+				if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 0 }); err != nil {
+					w.Fatal(err)
+				}
 			}},
 		{name: "paused update", ref: "web", cause: "web: update paused: task ", command: "ctl service logs --tail 20 ",
 			fault: func(w *world) {

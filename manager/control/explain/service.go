@@ -55,7 +55,8 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.unpinnedVolumes(svc)
 	e.completedDespiteFaults(tasks)
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
-		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
+		fewest := svc.GetSpec().GetMinAvailable() + 1 // the minimum must be less than the replicas
+		e.add(rankStopped, name+": its number of replicas is 0", fmt.Sprintf("ctl service scale %s=%d", name, fewest), whoChanged(name))
 	}
 	e.refusingNodes(svc, tasks)
 	e.tasks(tasks)
