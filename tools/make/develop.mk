@@ -1,6 +1,6 @@
 # Generated files, experiments and measurements.
 
-.PHONY: proto docs command-reference picture man lab stability soak recovery bench microbench cover
+.PHONY: proto docs command-reference picture man lab stability soak recovery bench bench-failover microbench cover
 
 proto: $(BUF) ## generate the protobuf code
 	$(PRODUCT) $(BUF) generate
@@ -40,6 +40,10 @@ TRIALS ?= 20
 
 recovery: as-root lab-packages build runtime bin/recovery ## measure recovery times on lab hosts, TRIALS of each (as root)
 	@bin/recovery -bin $(CURDIR)/bin/ctl -trials $(TRIALS)
+
+bench-failover: TRIALS = 3
+bench-failover: as-root lab-packages build runtime $(PATRONI) ## measure the pauses of a highly available PostgreSQL on lab hosts, 3 or TRIALS of each (as root)
+	@SKEP_PATRONI=$(PATRONI) $(PRODUCT) $(GO) test -tags lab -run '^$$' -bench . -benchtime $(TRIALS)x -timeout 0 ./integration/lab/failover
 
 FORMAT ?= table
 

@@ -118,6 +118,8 @@ OLD_NFT     := $(call cached,old-nft,tools/old-nft.sh)
 WINE        := $(call cached,wine,tools/wine.sh)
 # A root directory with the firewalld of Debian 13.
 FIREWALLD   := $(call cached,firewalld,tools/firewalld.sh)
+# The files of the image of examples/postgresql-ha.
+PATRONI     := $(call cached,patroni,tools/patroni-image.sh examples/postgresql-ha/Dockerfile)/root.tar.gz
 
 deps: packages runtime $(LINT) $(BUF) $(ACTIONLINT) $(GOTESTSUM) $(CFSSL) $(DOCKER) $(PROMTOOL) ## install system packages, and build the runtime and the tools
 
@@ -190,3 +192,7 @@ NODE_MODULES := integration/browser/node_modules/.package-lock.json
 $(NODE_MODULES): integration/browser/package-lock.json
 	@tools/packages.sh npm=npm
 	cd integration/browser && npm ci --ignore-scripts --no-audit --no-fund
+
+$(PATRONI):
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	tools/patroni-image.sh examples/postgresql-ha/Dockerfile $@

@@ -43,7 +43,7 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 
 # --- make test-long ---
 
-LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production lab
+LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production failover lab
 
 # A part runs its targets, and then its suites on lab hosts, one at a time.
 race_TARGETS         := unit-code
@@ -69,6 +69,8 @@ cluster-volumes_TARGETS := fuse-packages $(WEED)
 cluster-volumes_SUITES  := ./integration/lab/clustervolumes
 production_TARGETS   := backup-packages $(TRAEFIK) $(LEGO) $(PEBBLE) $(PROMETHEUS) $(PROMTOOL)
 production_SUITES    := ./integration/lab/production
+failover_TARGETS     := $(PATRONI)
+failover_SUITES      := ./integration/lab/failover
 # Each other suite that has long tests.
 lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(part)_SUITES)), \
 	$(sort $(patsubst %/,%,$(dir $(shell grep -lE 'testenv\.(Is)?Long\b' $(LAB_SUITES:%=%/*.go))))))
@@ -94,7 +96,7 @@ test-long-%:
 long-suites: lab-programs
 	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
 
-lab-long: $(addprefix test-long-,histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production lab) ## the parts of test-long with whole nodes (as root)
+lab-long: $(addprefix test-long-,histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production failover lab) ## the parts of test-long with whole nodes (as root)
 
 # --- make changed ---
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 func TestTheExampleStacksWorkAsTheirREADMEsSay(t *testing.T) {
 	testenv.Need(t, testenv.Root, "curl", "openssl")
 	stacks, err := filepath.Glob(source + "/*/stack.yml")
+	stacks = slices.DeleteFunc(stacks, func(path string) bool { return path == source+"/postgresql-ha/stack.yml" }) // package failover runs it
 	if err != nil || len(stacks) != len(checks) {
 		t.Fatalf("got the stacks %q, %v; want one for each of the %d checks", stacks, err, len(checks))
 	}
