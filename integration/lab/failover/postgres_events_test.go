@@ -3,6 +3,7 @@
 package failover
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -173,11 +174,41 @@ func (p *postgres) updateWhileHostIsDown() {
 		p.Errorf("the members have the tasks %q, want still %q", after, before)
 	}
 	p.powerOn(down)
+	p.awaitReturnBeforeStop("pg_db", down, before)
 	p.awaitOutput("ctl service inspect --format '{{.UpdateStatus.State}}' "+members, 2, "completed")
 	after := p.taskIDs(members)
 	if slices.ContainsFunc(strings.Fields(before), func(task string) bool { return strings.Contains(after, task) }) {
 		p.Errorf("the members have the tasks %q, want none of %q", after, before)
 	}
+}
+
+// awaitReturnBeforeStop waits until a host has a new task of a service that runs. Until then, the previous tasks on the other two
+// hosts must run: the task from before the power cut does not count towards the minimum.
+func (p *postgres) awaitReturnBeforeStop(service, host, previous string) {
+	p.Helper()
+	p.await(func() error {
+		out, err := p.output("ctl service ps --format '{{.ID}} {{.Node}} {{.DesiredState}} {{.CurrentState}}' " + service)
+		if err != nil {
+			return err
+		}
+		others := 0
+		for line := range strings.Lines(out) {
+			fields := strings.Fields(line)
+			isNew, isOnHost := !strings.Contains(previous, fields[0]), fields[1] == host
+			switch {
+			case !strings.Contains(line, " Running Running "):
+			case isNew && isOnHost:
+				return nil
+			case !isNew && !isOnHost:
+				others++
+			}
+		}
+		if others < 2 {
+			p.Errorf("the update has stopped a second member before the member on %s was available:\n%s", host, out)
+			return nil
+		}
+		return fmt.Errorf("%s has no new task that runs:\n%s", host, out)
+	})
 }
 
 func (p *postgres) loseAllPower() {
