@@ -80,7 +80,7 @@ func (p *postgres) restore() {
 	p.undone = append(p.undone, span{saved, time.Now()})
 	p.typed("delete the data of the other two")
 	p.typed("Make Patroni forget")
-	p.typed("Confirm the two new volumes")
+	p.typed("Back up all members")
 	p.awaitComplete()
 	p.do(p.exec()+"psql 'service=primary dbname=app' -Atc 'TABLE precious'", "42")
 	p.do(p.exec() + "psql 'service=primary dbname=app' -Atc 'DROP TABLE precious'")
