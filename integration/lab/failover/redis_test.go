@@ -44,7 +44,7 @@ func (r redis) awaitComplete() {
 	r.Helper()
 	r.awaitOutput("ctl service ls --format '{{.Replicas}}'", 3, "3/3")
 	r.awaitOutput("ctl exec "+r.primaryTask()+" redis-cli info replication", 2, "state=online")
-	r.awaitOutput("for n in 1 2 3; do ctl exec cache_sentinel.$n redis-cli sentinel replicas cache; done | grep -x slave", 6, "slave")
+	r.awaitOutput("for n in 1 2 3; do ctl exec cache_sentinel.$n redis-cli info sentinel; done", 3, "slaves=2,sentinels=3")
 }
 
 func (r redis) storedRows() []string {
