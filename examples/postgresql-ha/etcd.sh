@@ -6,7 +6,7 @@ id=/run/identity
 state=new
 
 # If this member has no data although the cluster runs, the member is on a new host and must join again.
-if [ ! -d /data/etcd/member ] && members=$(etcdctl member list); then
+if [ ! -d /data/etcd/member/wal ] && members=$(etcdctl member list); then
 	state=existing
 	# Only a member that has run before has a URL for clients.
 	previous=$(echo "$members" | grep "$peer, https://" | cut -d, -f1)

@@ -57,6 +57,7 @@ services:
       start_interval: 2s
       start_period: 1h # the longest time that a new member needs to copy the database
     stop_grace_period: 2m
+    shm_size: 256m # for parallel queries
     depends_on: {etcd: {condition: service_healthy}}
     x-skep:
       identity: {signal: HUP} # Patroni and PostgreSQL reload after each renewal
@@ -72,11 +73,12 @@ services:
     networks:
       members: {}
       clients: {aliases: [postgres]}
-    healthcheck: {interval: 5s, timeout: 5s, start_interval: 1s, start_period: 1m}
+    healthcheck: {interval: 5s, timeout: 5s, retries: 12, start_interval: 1s, start_period: 1m} # outlasts a failover
     depends_on: {db: {condition: service_healthy}}
     x-skep:
-      identity: true # only for ca.crt
-      health-http: 8404/
+      identity: true # for ca.crt
+      health-http: 8404/ # passes while the proxy reaches a primary
+      health-action: withdraw
     deploy: {mode: global}
 
 networks:

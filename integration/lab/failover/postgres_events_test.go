@@ -5,6 +5,7 @@ package failover
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -60,7 +61,7 @@ func (p *postgres) backUp() {
 	if got := p.Run(p.admin, check).Stdout; !strings.Contains(got, "volume-backups") {
 		p.Errorf("got the findings %s, want the volumes of etcd", got)
 	}
-	if got := p.Run(p.admin, check+" $(printf ' --skip volume-backups:pg_etcd-%s' 1 2 3)").Stdout; strings.Contains(got, "volume-backups") {
+	if got := p.Run(p.admin, check+" $(printf ' --skip volume-backups:pg_etcd-%s' 1 2 3)").Stdout; got == "" || strings.Contains(got, "volume-backups") {
 		p.Errorf("got the findings %s, want none about backups of volumes", got)
 	}
 }
@@ -72,15 +73,17 @@ func (p *postgres) restore() {
 	p.awaitOutput("ctl exec pg_db.2 psql -h /tmp app -Atc 'TABLE precious'", 1, "42")
 	saved := time.Now().Add(-time.Second) // the member may be the one that commits do not wait for
 	p.do("ctl volume backup create pg_db-2")
-	backup := strings.Fields(p.typed("Choose a backup of any member"))[0]
+	backup := strings.Fields(p.typed("Choose a backup from before"))[0]
 	p.do(psql + "'DROP TABLE precious'")
 	p.do("ctl volume backup create pg_db-2") // the latest backup has the damage
 
-	p.typed("Stop the members", "--backup ID=--backup "+backup, "ctl volume restore=yes | ctl volume restore")
-	p.undone = append(p.undone, span{saved, time.Now()})
-	p.typed("delete the data of the other two")
-	p.typed("Make Patroni forget")
-	p.typed("Back up all members")
+	steps := strings.Replace(p.code("run the block as a whole", "ctl volume restore=yes | ctl volume restore"), "backup=ID", "backup="+backup, 1)
+	stopped := p.do(strings.Replace(steps, "pg_db=0", "pg_db=0; date +stopped@%s", 1))
+	_, stopped, _ = strings.Cut(stopped, "stopped@")
+	seconds, err := strconv.ParseInt(strings.Fields(stopped)[0], 10, 64)
+	p.check(err)
+	p.undone = append(p.undone, span{saved, time.Unix(seconds+1, 0)})
+	p.typed("Then back up all members")
 	p.awaitComplete()
 	p.do(p.exec()+"psql 'service=primary dbname=app' -Atc 'TABLE precious'", "42")
 	p.do(p.exec() + "psql 'service=primary dbname=app' -Atc 'DROP TABLE precious'")
@@ -94,7 +97,7 @@ func (p *postgres) replaceHost() {
 	p.cutPower(host)
 	p.awaitDown(host)
 	p.awaitWrites()
-	p.join(spare, p.typed("Give up these volumes", append(volumes, "dev03="+host)...))
+	p.join(spare, p.typed("Give up the two volumes", "dev03="+host))
 	p.nodes[slices.Index(p.nodes, host)] = p.target(spare)
 	p.awaitComplete()
 	p.typed("confirm the new volumes", volumes...)
