@@ -81,7 +81,7 @@ func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 			continue
 		}
 		for t := range snap.TasksByNode(idOf(n.GetId())) {
-			gone := down || display.EndedByReboot(t, reboot) || sickness.OfTask(n.GetStatus(), t.ID).GetProgramEnded()
+			gone := down || t.EndedByReboot(reboot) || sickness.OfTask(n.GetStatus(), t.ID).GetProgramEnded()
 			if t.Available() && gone {
 				if counts == nil {
 					counts = make(map[id.ID]int)

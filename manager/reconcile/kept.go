@@ -57,7 +57,7 @@ func KeptWithoutPin(snap *store.Snapshot, t *store.Task, now time.Time) bool {
 	switch {
 	case status.GetState() != modelv1.NodeState_NODE_STATE_DOWN, !now.Before(keptUntil(status.GetLostSince())):
 		return false
-	case t.Observed != taskstate.Running, sickness.OfTask(status, t.ID).GetProgramEnded():
+	case t.Observed != taskstate.Running, t.EndedByReboot(status.GetRebootedAt()), sickness.OfTask(status, t.ID).GetProgramEnded():
 		return false
 	case t.Slot == 0 && t.Revision != svc.GetCurrent() && t.Revision != svc.GetTarget(): // an update has skipped its node
 		return false

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
@@ -205,5 +207,50 @@ func TestAGlobalTaskThatAnUpdateHasSkippedDoesNotKeepItsRevision(t *testing.T) {
 		tc.edit(1, &modelv1.TaskTemplate{}, nil)
 		f.settleFor(time.Minute)
 		tc.wantTasks(0, "kept after the update", tc.tasks(1, onNode(1, running)))
+	})
+}
+
+// createMembers creates three replicas on three nodes, each with a pinned volume, and with a minimum of two.
+func (tc *testCluster) createMembers(f *fakeAgents) *modelv1.TaskTemplate {
+	template := pinnedTemplate(0, "db{{.Task.Slot}}")
+	template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
+	tc.create(1, 3, func(s *modelv1.Service, t *modelv1.TaskTemplate) {
+		s.Spec.MinAvailable, t.Container, t.Placement = new(uint64(2)), template.GetContainer(), template.GetPlacement()
+	})
+	f.settleFor(time.Minute)
+	return template
+}
+
+func TestATaskFromBeforeARebootDoesNotCountTowardsTheMinimum(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		next := proto.CloneOf(tc.createMembers(f))
+		f.loseNode(2)
+		next.Force++
+		tc.edit(1, next, nil)
+		f.settleFor(time.Minute)
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Status: &modelv1.NodeStatus{
+			State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: time.Now().UnixNano(),
+		}}}})
+		f.settleFor(time.Second)
+		for n := range 2 {
+			tc.wantTasks(1, "running before the rebooted node reports", tc.tasks(1, onNode(n, runsRevision(1))))
+		}
+	})
+}
+
+func TestASlotWithANewVolumeDoesNotTakeTheNodeOfAnotherSlot(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createMembers(f)
+		tc.scale(1, 0)
+		f.settleFor(time.Minute)
+		tc.unpin("db1")
+		tc.describe(0, func(d *modelv1.NodeDescription) { d.Volumes = nil })
+		tc.create(2, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) { // the free node is now the last choice
+			t.Placement = &modelv1.Placement{Constraints: []string{"node.id==" + nodeID(0).String()}}
+		})
+		f.settleFor(time.Minute)
+		tc.scale(1, 3)
+		f.settleFor(time.Minute)
+		tc.wantTasks(3, "running", tc.tasks(1, running))
 	})
 }

@@ -135,6 +135,9 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 		r.addSickness(&planned, t)
 		planned.Stranded = r.isStranded(t)
 	}
+	if f := r.nodes[t.Node]; f != nil && t.EndedByReboot(f.rebooted) { // the node is Ready before it reports its tasks
+		planned.ProgramEnded = true
+	}
 	return planned
 }
 

@@ -27,7 +27,8 @@ func (sp *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
 // slots, so it places the tasks one by one.
 func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest, o *outcome) []placement {
 	places := make([]placement, len(requests))
-	for i, r := range requests {
+	for _, i := range sp.boundSlotsFirst(number, requests) {
+		r := requests[i]
 		volumes, err := sp.pinnedVolumes(number, r.slot)
 		if err != nil { // control accepts only valid names, so a newer version wrote this one
 			sp.Log.Error("reading the pinned volumes of a task failed, it stays pending", slog.String("service", sp.id.String()), slog.Any("err", err))
@@ -56,6 +57,21 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 		}
 	}
 	return places
+}
+
+// boundSlotsFirst returns the indexes of requests, first those whose slot has a pin. A slot with a new volume can choose its node, and
+// must not take the only one of another slot.
+func (sp *servicePlanner) boundSlotsFirst(number uint64, requests []placementRequest) []int {
+	var bound, free []int
+	for i, r := range requests {
+		volumes, _ := sp.pinnedVolumes(number, r.slot) // placePinned reports the error
+		if slices.ContainsFunc(volumes, func(v schedule.Volume) bool { return !v.Node.IsZero() }) {
+			bound = append(bound, i)
+		} else {
+			free = append(free, i)
+		}
+	}
+	return append(bound, free...)
 }
 
 func stillInUse(volume string, t *store.Task) string {

@@ -167,6 +167,12 @@ func (t *Task) LostToReboot(rebootedAt int64) bool {
 	return t.Observed == taskstate.Failed && t.Status().ExitCode == nil && t.CreatedAt < rebootedAt && t.ObservedAt >= rebootedAt
 }
 
+// EndedByReboot reports whether the last report that t runs is older than a reboot of its host. The process has then ended, even if
+// the agent has not reported this yet.
+func (t *Task) EndedByReboot(rebootedAt int64) bool {
+	return t.Observed == taskstate.Running && t.ObservedAt < rebootedAt
+}
+
 // observe writes st into t, which must not be published yet. The store takes ownership of
 // st.
 func (t *Task) observe(st *modelv1.TaskStatus) {

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/nodefault"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,10 +24,4 @@ func LastReboot(snap *store.Snapshot, n *modelv1.Node) int64 {
 		return 0
 	}
 	return s.GetRebootedAt()
-}
-
-// EndedByReboot reports whether the last report that t runs is older than the reboot. The
-// process has then ended, even if the agent has not reported this yet.
-func EndedByReboot(t *store.Task, reboot int64) bool {
-	return t.Observed == taskstate.Running && t.ObservedAt < reboot
 }

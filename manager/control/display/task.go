@@ -41,7 +41,7 @@ func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
 		v.NodeAddress = cmp.Or(n.GetDescription().GetAddress(), rpc.HostOf(n.GetStatus().GetObservedAddress()))
 		v.UnknownSince = taskstate.UnknownSince(t.Observed, n.GetStatus())
 		v.Task.Reason = cmp.Or(heldReason(snap, t), KeptReason(snap, t), unpinnedKeptReason(snap, t), t.Reason)
-		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && EndedByReboot(t, reboot) {
+		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && t.EndedByReboot(reboot) {
 			v.UnknownSince = reboot
 		}
 		if u := sickness.OfTask(n.GetStatus(), t.ID); u != nil && !t.Terminal() {

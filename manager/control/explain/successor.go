@@ -32,7 +32,7 @@ func (e *explainer) serves(t *store.Task) bool {
 		return false
 	}
 	n := e.snap.Node(t.Node)
-	return sickness.OfTask(n.GetStatus(), t.ID) == nil && taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !display.EndedByReboot(t, display.LastReboot(e.snap, n))
+	return sickness.OfTask(n.GetStatus(), t.ID) == nil && taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !t.EndedByReboot(display.LastReboot(e.snap, n))
 }
 
 // besideIncumbent adds to the reason of t what the task before it does, if t is a successor. A successor that only awaits the loss of a

@@ -116,7 +116,7 @@ func (e *explainer) reason(t *store.Task) reason {
 			evidence: []string{e.successorStart(t, n)}}
 	case e.unresponsive(t).text != "":
 		return e.unresponsive(t)
-	case display.EndedByReboot(t, display.LastReboot(e.snap, n)):
+	case t.EndedByReboot(display.LastReboot(e.snap, n)):
 		return reason{rank: rankFailing, text: fmt.Sprintf("its node %s was restarted, and has not reported its tasks yet", node), command: "ctl explain " + e.nodeRef(t.Node)}
 	case e.pulls.Retry(t.Node, t.ID) != "" && nodefault.Restricting(n, nodefault.OnlyTasksWithData) == nil:
 		return reason{rank: rankFailing, text: e.pulls.Retry(t.Node, t.ID), command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
