@@ -109,7 +109,7 @@ func TestAnAgentThatRestartsWithinItsLeaseKeepsItsTasks(t *testing.T) {
 		ws[0].start()
 		c.until(3*time.Second, "every task reported as running", func() bool { return len(m.tasks("web", isRunning)) == 4 })
 		time.Sleep(2 * lease)
-		if after := ids(m.tasks("web", wasReleased)); !slices.Equal(before, after) {
+		if after := ids(m.tasks("web", every)); !slices.Equal(before, after) {
 			t.Errorf("tasks %v after the restart, want %v", after, before)
 		}
 		for _, task := range ws[0].containers.Tasks() {

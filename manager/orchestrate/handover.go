@@ -3,6 +3,7 @@ package orchestrate
 import (
 	"cmp"
 
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -21,7 +22,11 @@ func (p *planner) planSlot(s *plannedSlot) {
 		p.restart(s, plan)
 	}
 	for i := range s.tasks {
-		if t := &s.tasks[i]; t.Wanted() && !p.stillNeeded(s, t) {
+		switch t := &s.tasks[i]; {
+		case !t.Wanted(), p.stillNeeded(s, t):
+		case p.wasNeedless(s, t):
+			plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Remove})
+		default:
 			plan.shutdown(t)
 		}
 	}
@@ -162,6 +167,9 @@ func (p *planner) overtaken(s *plannedSlot) bool {
 func (s *plannedSlot) abandonSuccessor() {
 	next := s.Successor
 	s.stopping = s.stopping || next.Placed() && !next.Held()
+	if next.Reason == phrase.AwaitsLoss { // after its removal, the attempt before it counts again
+		s.Remembered = cmp.Or(s.Remembered, s.Attempt)
+	}
 	next.Class, s.Attempt, s.Successor = slot.Evicted, next, nil
 }
 

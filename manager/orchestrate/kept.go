@@ -97,6 +97,12 @@ func (p *planner) markSuccessor(s *plannedSlot, plan *SlotPlan) {
 	}
 }
 
+// wasNeedless reports whether t was prepared for the loss of a node that has returned. It is removed, because each short silence would
+// otherwise push a failure out of the task history.
+func (p *planner) wasNeedless(s *plannedSlot, t *Task) bool {
+	return t.Held() && t.Reason == phrase.AwaitsLoss && !t.Ended() && s.Incumbent != nil && p.Nodes[s.Incumbent.Node].ready()
+}
+
 // reusePreparation asks for the node of an abandoned held successor, which has the image or a part of it. Under start-first, such a
 // successor gives way to an overlapping one when the silent node becomes Down.
 func (p *planner) reusePreparation(s *plannedSlot) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -128,7 +129,8 @@ func (s *swarm) containers() map[string]string {
 // tasks returns the ids of all tasks in a service's history.
 func (s *swarm) tasks(service string) string {
 	s.Helper()
-	lines := strings.Fields(s.Must(s.names[0], "ctl service ps -q --no-trunc "+service))
+	lines := strings.Fields(s.Must(s.names[0], "ctl service ps --no-trunc --format '{{.ID}} {{.Error}}' "+service+
+		" | awk '!/"+phrase.AwaitsLoss+"/ { print $1 }'")) // a daemon that is off for a few seconds causes such a task
 	slices.Sort(lines)
 	return strings.Join(lines, " ")
 }
