@@ -92,7 +92,7 @@ func (s *swarm) startDaemon(host string) {
 
 // step runs a subtest.
 func (s *swarm) step(name string, f func(*swarm)) {
-	s.T.Run(name, func(t *testing.T) { f(&swarm{s.In(t), s.addresses}) })
+	s.Subtest(name, func(t *testing.T) { f(&swarm{s.In(t), s.addresses}) })
 }
 
 func (s *swarm) check(err error) {

@@ -90,7 +90,7 @@ func (s *swarm) allowForcedDetach(host string) {
 
 // step runs a subtest, which must leave all hosts running. After a failure, it ends the test.
 func (s *swarm) step(name string, run func(*swarm)) {
-	if !s.T.Run(name, func(t *testing.T) {
+	if !s.Subtest(name, func(t *testing.T) {
 		sub := &swarm{s.In(t), s.storage}
 		sub.awaitNodes()
 		sub.awaitDrivers()

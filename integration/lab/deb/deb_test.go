@@ -46,7 +46,7 @@ type step struct {
 
 func inOrder(s *fixture.Stage, steps []step) {
 	for _, step := range steps {
-		if !s.T.Run(step.name, func(t *testing.T) { step.run(s.In(t)) }) {
+		if !s.Subtest(step.name, func(t *testing.T) { step.run(s.In(t)) }) {
 			return
 		}
 	}

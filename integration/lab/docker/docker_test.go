@@ -160,11 +160,11 @@ func programs(s stage) {
 func discovery(s stage) {
 	address := strings.TrimSpace(s.docker(`inspect -f '{{(index .NetworkSettings.Networks "front").IPAddress}}' web.1`))
 	node := s.Hosts[strings.TrimSpace(s.docker("service ps --filter desired-state=running --format '{{.Node}}' web"))].Address().String()
-	s.T.Run("Traefik", func(t *testing.T) {
+	s.Subtest("Traefik", func(t *testing.T) {
 		testenv.Long(t) // its build takes minutes
 		s.In(t).Must("m1", clientProgram(s.In(t), "traefik")+" "+discoverySocket, "web http://"+address+":80\n", "Host(`web`)")
 	})
-	s.T.Run("Prometheus", func(t *testing.T) {
+	s.Subtest("Prometheus", func(t *testing.T) {
 		s, find := s.In(t), clientProgram(s.In(t), "prometheus")+" "+discoverySocket
 		s.Must("m1", find+" tasks", address+":8080 ", node+":8080 ", "__meta_dockerswarm_service_name=web")
 		s.Must("m1", find+" services", "__meta_dockerswarm_service_name=web")
@@ -188,7 +188,7 @@ func viewer(s stage) {
 		"stack ls": "NAME", "network inspect front": `"Scope": "swarm"`, "secret ls": "key", "config ls": "page", "volume ls": "data",
 		"events --since 5m --until 0s": "service create", "swarm ca": "BEGIN CERTIFICATE",
 	} {
-		s.T.Run(command, func(t *testing.T) { s.In(t).Must("m1", docker+command, want) })
+		s.Subtest(command, func(t *testing.T) { s.In(t).Must("m1", docker+command, want) })
 	}
 	s.Must("m1", `printf '%s\n' 'version: "3.8"' 'services: {app: {image: alpine}}' >/tmp/app.yml`) // Docker 20.10 needs the version
 	for command, role := range map[string]string{
@@ -198,7 +198,7 @@ func viewer(s stage) {
 		"volume create other": "operator", "volume rm m1/data": "operator",
 		"node update --label-add a=b w1": "admin", "node rm --force w1": "admin", "swarm update --task-history-limit 2": "admin", "swarm unlock-key": "rotator",
 	} {
-		s.T.Run(command, func(t *testing.T) {
+		s.Subtest(command, func(t *testing.T) {
 			s.In(t).MustExit("m1", docker+command, 1, "the role "+role+" is required", "this socket has the role viewer")
 		})
 	}

@@ -57,9 +57,11 @@ func hostsFail(s *swarm) {
 	killedFrom, killedTo := s.cause(func() error { return errors.Join(killed.KillDaemon(s.Ctx), killed.KillAll(s.Ctx, "containerd")) })
 	pausedFrom, pausedTo := s.cause(paused.Pause)
 	offFrom, offTo := s.cause(off.Kill)
+	var silences []string
 	for _, h := range hosts {
-		s.Until("m1", "ctl explain writer", "no contact with its node "+h.Name()+" for ")
+		silences = append(silences, "no contact with its node "+h.Name()+" for ")
 	}
+	s.UntilEach("m1", "ctl explain writer", silences...)
 
 	s.writing(former...)
 	s.checkLeaseEnd(former[0], cutFrom, cutTo)

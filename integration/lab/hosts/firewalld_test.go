@@ -110,7 +110,7 @@ func (s firewalldStage) tell() {
 		{name: "the removal of the package leaves nothing", run: firewalldStage.uninstall, long: true},
 		{name: "a node that leaves its swarm leaves nothing", run: firewalldStage.leave},
 	} {
-		if !s.T.Run(story.name, func(t *testing.T) {
+		if !s.Subtest(story.name, func(t *testing.T) {
 			if story.long {
 				testenv.Long(t)
 			}

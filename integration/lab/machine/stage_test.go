@@ -111,7 +111,7 @@ func (s stage) give(host, path string) string {
 
 // step runs a subtest, and ends the test if that fails.
 func (s stage) step(name string, run func(stage)) {
-	if !s.T.Run(name, func(t *testing.T) { run(stage{s.In(t), s.dir}) }) {
+	if !s.Subtest(name, func(t *testing.T) { run(stage{s.In(t), s.dir}) }) {
 		s.FailNow()
 	}
 }
