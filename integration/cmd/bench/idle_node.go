@@ -40,9 +40,6 @@ func idleNodeRows() map[string]target {
 // idleNodes compares the CPU time of all processes of idle workers with that of another version. Each version has its own swarm.
 // Both are measured at the same time, because the speed of a machine changes within minutes by more than the versions differ.
 func idleNodes(ctx context.Context, env *environment) (err error) {
-	if env.baseCtl == "" {
-		return errors.New("the version to compare with is missing: set --base-bin")
-	}
 	var swarms []*fleets.Fleet
 	defer func() {
 		for _, f := range swarms {

@@ -36,6 +36,8 @@ type scenario struct {
 	defaultUpdate bool
 	// witness means that the first agent is the witness. Only lab hosts can have one.
 	witness bool
+	// needsBase means that the scenario compares with the binary of another version.
+	needsBase bool
 	// slow means that the scenario runs only if it is named.
 	slow    bool
 	pace    pace
@@ -104,13 +106,16 @@ type environment struct {
 	group    *group
 	book     *results
 	dir      string
-	ctl      string // the binary for the lab hosts that a scenario makes itself
+	ctl      string // the binary for the processes and lab hosts that a scenario starts itself
 	baseCtl  string // that of the version to compare with; can be empty
 	cleanups []func() error
 }
 
 // once runs the scenario in a new environment.
 func (s scenario) once(ctx context.Context, o options, res *results) (err error) {
+	if s.needsBase && o.baseCtl == "" {
+		return errors.New("the version to compare with is missing: set --base-bin")
+	}
 	res.system = 0
 	st, err := s.setup(ctx, s, o, res)
 	if err != nil {
@@ -134,7 +139,7 @@ func managers(ctx context.Context, s scenario, o options, res *results) (*enviro
 	if err != nil {
 		return nil, err
 	}
-	st := &environment{scenario: s, swarm: sw, fleet: &fleet{}, book: res, dir: sw.dir}
+	st := &environment{scenario: s, swarm: sw, fleet: &fleet{}, book: res, dir: sw.dir, ctl: o.ctl, baseCtl: o.baseCtl}
 	st.cleanups = []func() error{sw.close, func() error { st.fleet.end(); return nil }}
 	if s.agents > 0 && !s.joinLate {
 		if err := st.startAgents(ctx); err != nil {

@@ -56,6 +56,8 @@ var scenarios = []scenario{
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
 	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},
+	{name: "client", managers: 1, agents: 3, replicas: 3, kind: lightAgents, setup: managers, slow: true, needsBase: true, measure: clientCost, rows: map[string]target{
+		clientCPU: none, otherClientCPU: none, clientAgainstOld: atMost(0.92)}},
 	{name: "identity", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: serviceRenewals, rows: map[string]target{
 		coreOfRenewals: atMost(1), coreAtRest: none, renewalEntries: atMost(0)}},
 	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
@@ -113,7 +115,7 @@ var scenarios = []scenario{
 		others: []string{"outage-volume 3m", "outage-idle 1m", "outage-docker 3m"}},
 	{name: "outage-volume", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: inFirstRun(volumeOutages), rows: volumeOutageRows()},
 	{name: "outage-idle", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: inFirstRun(idleWorkers), rows: map[string]target{idleWorker: none}},
-	{name: "idle-node", managers: 1, agents: 4, kind: labHosts, setup: noHosts, slow: true, measure: idleNodes, rows: idleNodeRows()},
+	{name: "idle-node", managers: 1, agents: 4, kind: labHosts, setup: noHosts, slow: true, needsBase: true, measure: idleNodes, rows: idleNodeRows()},
 	{name: "volume-backup", managers: 1, kind: labHosts, setup: noHosts, slow: true, measure: volumeBackups, rows: backupRows()},
 	{name: "outage-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: outages(docker), rows: outageRows(docker)},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
