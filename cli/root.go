@@ -9,7 +9,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -47,6 +46,7 @@ import (
 	"github.com/skep-project/skep/cli/ui"
 	"github.com/skep-project/skep/cli/user"
 	"github.com/skep-project/skep/cli/volume"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
 )
@@ -162,7 +162,7 @@ func quiet(s *iostreams.Streams, commands []*cli.Command) {
 }
 
 func usageError(c *cli.Context, err error, _ bool) error {
-	m := invalidValue.FindStringSubmatch(err.Error())
+	m := invalidValue().FindStringSubmatch(err.Error())
 	if m == nil || c.Command == nil {
 		return iostreams.UsageError("%v", err)
 	}
@@ -180,7 +180,7 @@ func usageError(c *cli.Context, err error, _ bool) error {
 }
 
 // invalidValue matches the error of the parser for a value that is no number or duration.
-var invalidValue = regexp.MustCompile(`^invalid value (".*") for flag -(\S+): parse error$`)
+var invalidValue = lazy.Regexp(`^invalid value (".*") for flag -(\S+): parse error$`)
 
 // argsBelongToContainer reports whether all arguments after the first belong to the container, or to a command on a host.
 func argsBelongToContainer(path string) bool {

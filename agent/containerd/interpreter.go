@@ -6,8 +6,9 @@ import (
 	"encoding/binary"
 	"io"
 	"path"
-	"regexp"
 	"runtime"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 const (
@@ -17,7 +18,7 @@ const (
 	maxScriptHead = 127
 )
 
-var shebang = regexp.MustCompile(`^#![ \t]*([^ \t\n\x00]+)[ \t\n\x00]`)
+var shebang = lazy.Regexp(`^#![ \t]*([^ \t\n\x00]+)[ \t\n\x00]`)
 
 // elfMachines has the architectures whose loaders are checked. All are little-endian, with 64 bits.
 var elfMachines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64}
@@ -46,7 +47,7 @@ func (f containerFiles) missingInterpreter(program string) string {
 
 // interpreter returns the interpreter of a script or the loader of an ELF file from its first bytes, or "".
 func interpreter(head []byte) string {
-	if found := shebang.FindSubmatch(head[:min(len(head), maxScriptHead)]); found != nil {
+	if found := shebang().FindSubmatch(head[:min(len(head), maxScriptHead)]); found != nil {
 		return string(found[1])
 	}
 	return elfLoader(head)

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -62,7 +62,7 @@ func completePlugin(s exec.Spec, tmpl *modelv1.TaskTemplate) error {
 	return expandVariables(c.GetEnv(), c.GetCommand(), c.GetArgs())
 }
 
-var variableReference = regexp.MustCompile(`\$\$|\$\([^)]*\)`)
+var variableReference = lazy.Regexp(`\$\$|\$\([^)]*\)`)
 
 // expandVariables replaces $(NAME) by the value in env, and $$ by $. A name that env lacks stays.
 func expandVariables(env []string, lists ...[]string) (err error) {
@@ -88,7 +88,7 @@ func expandVariables(env []string, lists ...[]string) (err error) {
 	}
 	for _, list := range lists {
 		for i := range list {
-			list[i] = variableReference.ReplaceAllStringFunc(list[i], replace)
+			list[i] = variableReference().ReplaceAllStringFunc(list[i], replace)
 		}
 	}
 	return err

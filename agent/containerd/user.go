@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/containers"
@@ -15,6 +14,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/tarcopy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -23,7 +23,7 @@ import (
 var userFiles = []string{"passwd", "group"}
 
 // onlyIDs matches a user and group whose names are not looked up.
-var onlyIDs = regexp.MustCompile(`^[0-9]+:[0-9]+$`)
+var onlyIDs = lazy.Regexp(`^[0-9]+:[0-9]+$`)
 
 // maxUserFile limits the copy of such a file. containerd refuses a larger one.
 const maxUserFile = 10<<20 + 1
@@ -35,7 +35,7 @@ func withoutEmptyGroup(user string) string {
 
 // withUser sets the user and groups of a new container's process. Their names are those of the image.
 func (r *Runtime) withUser(user string, groups []string) oci.SpecOpts {
-	if onlyIDs.MatchString(user) && len(groups) == 0 {
+	if onlyIDs().MatchString(user) && len(groups) == 0 {
 		return oci.WithUser(user)
 	}
 	return func(ctx context.Context, cl oci.Client, c *containers.Container, s *specs.Spec) error {
@@ -80,7 +80,7 @@ func (r *Runtime) setUser(ctx context.Context, root *tarcopy.Tree, s *specs.Spec
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if !onlyIDs.MatchString(user) || len(groups) > 0 {
+	if !onlyIDs().MatchString(user) || len(groups) > 0 {
 		if err := copyUserFiles(root, dir); err != nil {
 			return fmt.Errorf("user %q: %w", user, err)
 		}

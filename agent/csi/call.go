@@ -5,9 +5,7 @@ import (
 	"errors"
 	"net"
 	"path"
-	"regexp"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/containerd/errdefs"
@@ -21,6 +19,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/csicall"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
@@ -78,7 +77,7 @@ func (m *Manager) call(ctx context.Context, task id.ID, method string, request, 
 }
 
 // leaderMethod matches the methods that the leader may call. The agent alone calls those of the Node service.
-var leaderMethod = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^/csi\.v1\.(Identity|Controller)/[A-Za-z]{1,64}$`) })
+var leaderMethod = lazy.Regexp(`^/csi\.v1\.(Identity|Controller)/[A-Za-z]{1,64}$`)
 
 // CallDriver passes a call of the leader to the controller plugin that a task of this node declares.
 func (m *Manager) CallDriver(ctx context.Context, req *dispatchv1.CallDriverRequest) (*dispatchv1.CallDriverResponse, error) {

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,7 +34,7 @@ var (
 	errNotHTTP  = errors.New("the answer is not HTTP/1 without TLS")
 )
 
-var statusLine = regexp.MustCompile(`^HTTP/1\.\d ([1-9]\d\d)\s`)
+var statusLine = lazy.Regexp(`^HTTP/1\.\d ([1-9]\d\d)\s`)
 
 // runProbe probes the loopback address of the container. Only if that refuses the connection does it probe the container's own
 // address. known is the best answer that the container has given so far.
@@ -127,7 +127,7 @@ func readStatus(answer *bufio.Reader) (int, error) {
 			inHeaders = strings.TrimRight(line, "\r\n") != ""
 			continue
 		}
-		match := statusLine.FindStringSubmatch(line)
+		match := statusLine().FindStringSubmatch(line)
 		if match == nil {
 			return 0, errNotHTTP
 		}

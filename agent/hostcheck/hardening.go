@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/hostreport"
 	"github.com/skep-project/skep/internal/installdir"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/selinux"
 	"github.com/skep-project/skep/internal/shell"
 )
@@ -28,7 +28,7 @@ func checkSELinux(context.Context, Host) hostreport.Result {
 // settingsFile has the flags of the daemon.
 const settingsFile = "/etc/default/skep"
 
-var flagsLine = regexp.MustCompile(`(?m)^SKEP_FLAGS=`)
+var flagsLine = lazy.Regexp(`(?m)^SKEP_FLAGS=`)
 
 // checkFIPS warns of a daemon that does not follow the FIPS mode of its kernel. Such a kernel can refuse WireGuard, and the daemon
 // then uses the same algorithms in a process.
@@ -37,7 +37,7 @@ func checkFIPS(_ context.Context, h Host) hostreport.Result {
 		return works()
 	}
 	command := `(umask 077 && echo 'SKEP_FLAGS="--fips"' >>` + settingsFile + ")"
-	if flagsLine.MatchString(h.read(settingsFile)) {
+	if flagsLine().MatchString(h.read(settingsFile)) {
 		command = `sed -i -E "s/^SKEP_FLAGS=[\"']?/&--fips /" ` + settingsFile
 	}
 	const reason = "the kernel runs in FIPS mode, but the daemon does not, and uses algorithms that are not approved, such as those of WireGuard; " +
@@ -51,12 +51,12 @@ const (
 	fapolicydRules = fapolicydDir + "/rules.d/35-skep.rules"
 )
 
-var permissiveLine = regexp.MustCompile(`(?m)^\s*permissive\s*=\s*1\b`)
+var permissiveLine = lazy.Regexp(`(?m)^\s*permissive\s*=\s*1\b`)
 
 // checkFapolicyd looks for the rules that Skep needs if fapolicyd enforces its policy. It cannot try them, because the rules name
 // paths at which nothing exists before the installation.
 func checkFapolicyd(_ context.Context, h Host) hostreport.Result {
-	if !h.has(fapolicydDir) || permissiveLine.MatchString(h.read(fapolicydDir+"/fapolicyd.conf")) || !h.runs("fapolicyd") {
+	if !h.has(fapolicydDir) || permissiveLine().MatchString(h.read(fapolicydDir+"/fapolicyd.conf")) || !h.runs("fapolicyd") {
 		return works()
 	}
 	objects := []string{"dir=" + filepath.Clean(h.StateDir) + "/", "dir=" + filepath.Clean(h.RunDir) + "/"}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/internal/hostreport"
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // This file looks for other programs on the ports between nodes. It reads the sockets of the host and does not bind the ports,
@@ -78,11 +78,11 @@ func checkDataPort(_ context.Context, h Host) (results []hostreport.Result, err 
 }
 
 // unconnectedSocket matches the local port of a socket without a peer in /proc/net/udp or /proc/net/udp6.
-var unconnectedSocket = regexp.MustCompile(`(?m)^ *\d+: [0-9A-F]+:([0-9A-F]{4}) 0+:0000 `)
+var unconnectedSocket = lazy.Regexp(`(?m)^ *\d+: [0-9A-F]+:([0-9A-F]{4}) 0+:0000 `)
 
 // udpPorts returns the UDP ports on which the host listens.
 func (h Host) udpPorts() (ports []uint16) {
-	for _, match := range unconnectedSocket.FindAllStringSubmatch(h.read("/proc/net/udp")+"\n"+h.read("/proc/net/udp6"), -1) {
+	for _, match := range unconnectedSocket().FindAllStringSubmatch(h.read("/proc/net/udp")+"\n"+h.read("/proc/net/udp6"), -1) {
 		port, _ := strconv.ParseUint(match[1], 16, 16) // the pattern allows only valid numbers
 		ports = append(ports, uint16(port))
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/wait"
 )
@@ -41,13 +41,13 @@ var mountFlags = map[string]struct {
 
 // mountOption matches one of the options in "o". In a password, two commas are one for the kernel's SMB
 // client, so they stay together.
-var mountOption = regexp.MustCompile(`pass[^=,]*=(?:,,|[^,])*|[^,]+`)
+var mountOption = lazy.Regexp(`pass[^=,]*=(?:,,|[^,])*|[^,]+`)
 
 // parseMountOptions divides the option "o" of a volume into the kernel's flags and the data for the
 // file system.
 func parseMountOptions(text string) (flags uintptr, data string) {
 	var others []string
-	for _, option := range mountOption.FindAllString(text, -1) {
+	for _, option := range mountOption().FindAllString(text, -1) {
 		f, known := mountFlags[option]
 		switch {
 		case !known:

@@ -97,7 +97,7 @@ var errNoLabel = errors.New("a certificate allows only a host name of 1 to 63 le
 func (n *Namer) check(name string) error {
 	team, owner := n.swarm.TeamOf(n.serviceName), n.swarm.TeamOf(name)
 	switch {
-	case !dnsName.MatchString(name) || strings.Contains(name, "."):
+	case !dnsName().MatchString(name) || strings.Contains(name, "."):
 		return errNoLabel
 	case owner != team && team != nil:
 		return fmt.Errorf("team %s does not own the name %s; begin the host name with %[1]s-", team.GetSpec().GetName(), name)

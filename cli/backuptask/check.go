@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 const (
@@ -84,8 +85,8 @@ const (
 )
 
 var (
-	lostPack = regexp.MustCompile(`^pack \w+: does not exist`)
-	lostBlob = regexp.MustCompile(`not found in (repository|index)`)
+	lostPack = lazy.Regexp(`^pack \w+: does not exist`)
+	lostBlob = lazy.Regexp(`not found in (repository|index)`)
 )
 
 // repairAfter returns the next step for a repository in which "restic check" has found damage. Each step lets the next check find less.
@@ -94,9 +95,9 @@ func repairAfter(summary message, errorLines []string) string {
 	case len(packs) > 0:
 		slices.Sort(packs)
 		return fmt.Sprintf(repairPacks, strings.Join(packs[:min(len(packs), maxNamedPacks)], " "))
-	case summary.HasBrokenIndex || slices.ContainsFunc(errorLines, lostPack.MatchString):
+	case summary.HasBrokenIndex || slices.ContainsFunc(errorLines, lostPack().MatchString):
 		return repairIndex
-	case slices.ContainsFunc(errorLines, lostBlob.MatchString):
+	case slices.ContainsFunc(errorLines, lostBlob().MatchString):
 		return forgetBackups
 	}
 	return errDamaged.hint

@@ -3,6 +3,8 @@ package backuptask
 import (
 	"fmt"
 	"regexp"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // A failure is a cause for which a task fails, with the next step.
@@ -47,16 +49,16 @@ const exitPartial = 3
 // calls a repository damaged if it cannot download it.
 var symptoms = []struct {
 	failure *failure
-	text    *regexp.Regexp
+	text    func() *regexp.Regexp
 }{
-	{errStoreFull, regexp.MustCompile(`(?i)response \(507\)|quota ?exceeded for|bucket quota|minimum free drive|cap exceeded|^Save\(.*no space left`)},
-	{errDiskFull, regexp.MustCompile(`no space left on device|disk quota exceeded`)},
-	{errLogin, regexp.MustCompile(`(?i)response \(40[13]\)|: 40[13]\b|response 40[13]|access denied|access key id|signature we calculated|authorization failed|token has expired`)},
-	{errCertificate, regexp.MustCompile(`x509: `)},
-	{errNoRepository, regexp.MustCompile(`specified bucket does not exist`)},
-	{errBucketName, regexp.MustCompile(`Bucket name (cannot be|contains invalid)`)},
-	{errUnreachable, regexp.MustCompile(`(dial|read|write) tcp|request timeout|handshake timeout|response \(50[234]\)|HTTP response to HTTPS client|": EOF`)},
-	{errDamaged, regexp.MustCompile(`(is|be) damaged|contains \d* ?errors|ciphertext verification|invalid data returned|wrong data returned|> does not exist|specified key does not exist|` +
+	{errStoreFull, lazy.Regexp(`(?i)response \(507\)|quota ?exceeded for|bucket quota|minimum free drive|cap exceeded|^Save\(.*no space left`)},
+	{errDiskFull, lazy.Regexp(`no space left on device|disk quota exceeded`)},
+	{errLogin, lazy.Regexp(`(?i)response \(40[13]\)|: 40[13]\b|response 40[13]|access denied|access key id|signature we calculated|authorization failed|token has expired`)},
+	{errCertificate, lazy.Regexp(`x509: `)},
+	{errNoRepository, lazy.Regexp(`specified bucket does not exist`)},
+	{errBucketName, lazy.Regexp(`Bucket name (cannot be|contains invalid)`)},
+	{errUnreachable, lazy.Regexp(`(dial|read|write) tcp|request timeout|handshake timeout|response \(50[234]\)|HTTP response to HTTPS client|": EOF`)},
+	{errDamaged, lazy.Regexp(`(is|be) damaged|contains \d* ?errors|ciphertext verification|invalid data returned|wrong data returned|> does not exist|specified key does not exist|` +
 		`: does not exist|unexpected file size|not found in (the )?(repository|index)|[Uu]nknown blob|partial out of bounds read|response \(416\)|config file has zero size`)},
 }
 
@@ -64,7 +66,7 @@ var symptoms = []struct {
 func diagnose(lines ...string) (*failure, string) {
 	for _, s := range symptoms {
 		for _, line := range lines {
-			if s.text.MatchString(line) {
+			if s.text().MatchString(line) {
 				return s.failure, line
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // host is the host name in each backup, because a volume can move. Tasks neither list nor delete the snapshots of other hosts.
@@ -91,8 +91,8 @@ func withoutTags(backups []backup) (plain []backupspec.Backup) {
 
 // With these errors, "restic snapshots" still has the exit code 0.
 var (
-	noListing = regexp.MustCompile(`^could not load snapshots`)
-	ignored   = regexp.MustCompile(`^Ignoring "`)
+	noListing = lazy.Regexp(`^could not load snapshots`)
+	ignored   = lazy.Regexp(`^Ignoring "`)
 )
 
 func (r *run) list(ctx context.Context) (found listing, err error) {
@@ -101,10 +101,10 @@ func (r *run) list(ctx context.Context) (found listing, err error) {
 	if err := r.restic(ctx, c, "snapshots", "--no-lock"); err != nil {
 		return found, err
 	}
-	if slices.ContainsFunc(c.errors, noListing.MatchString) {
+	if slices.ContainsFunc(c.errors, noListing().MatchString) {
 		return found, c.explain(errStore, c.errors...)
 	}
-	if slices.ContainsFunc(c.errors, ignored.MatchString) {
+	if slices.ContainsFunc(c.errors, ignored().MatchString) {
 		found.damage = c.explain(errDamaged, c.errors...)
 		r.progress.warn(found.damage)
 	}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/textfile"
 )
@@ -80,17 +80,17 @@ func parseLogin(text, repository string) (login, error) {
 
 var (
 	// quotedValue matches a value in quotes, and the comment after it.
-	quotedValue = regexp.MustCompile(`^\s*(?:"(.*?)"|'(.*?)')(?:\s+#.*)?$`)
+	quotedValue = lazy.Regexp(`^\s*(?:"(.*?)"|'(.*?)')(?:\s+#.*)?$`)
 	// comment begins only after white space, as in a shell, so a password can contain #.
-	comment = regexp.MustCompile(`\s#.*`)
+	comment = lazy.Regexp(`\s#.*`)
 )
 
 // parseValue returns the value in the text after "=", without its quotes, its comment, and the white space around it.
 func parseValue(text string) string {
-	if quoted := quotedValue.FindStringSubmatch(text); quoted != nil {
+	if quoted := quotedValue().FindStringSubmatch(text); quoted != nil {
 		return quoted[1] + quoted[2]
 	}
-	return strings.TrimSpace(comment.ReplaceAllString(text, ""))
+	return strings.TrimSpace(comment().ReplaceAllString(text, ""))
 }
 
 func (l login) value(name string) string { return string(l[name].Reveal()) }
@@ -98,19 +98,19 @@ func (l login) value(name string) string { return string(l[name].Reveal()) }
 func (l login) has(name string) bool { return l.value(name) != "" }
 
 var (
-	secretVariable = regexp.MustCompile(`_(KEY|PASSWORD|SECRET|TOKEN|SAS|PROXY)$`)
+	secretVariable = lazy.Regexp(`_(KEY|PASSWORD|SECRET|TOKEN|SAS|PROXY)$`)
 	// urlQuery matches the part of a URL that can have a signature.
-	urlQuery = regexp.MustCompile(`\?[^\s"]+`)
+	urlQuery = lazy.Regexp(`\?[^\s"]+`)
 )
 
 // quote returns an error of restic as a short line without secrets.
 func (l login) quote(text string) string {
 	longestFirst := func(a, b string) int { return len(l.value(b)) - len(l.value(a)) }
 	for _, name := range slices.SortedFunc(maps.Keys(l), longestFirst) {
-		if l.has(name) && secretVariable.MatchString(name) {
+		if l.has(name) && secretVariable().MatchString(name) {
 			text = strings.ReplaceAll(text, l.value(name), "***")
 		}
 	}
-	words := strings.FieldsFunc(urlQuery.ReplaceAllString(text, ""), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	words := strings.FieldsFunc(urlQuery().ReplaceAllString(text, ""), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
 	return fmt.Sprintf("%.*s", maxQuote, strings.Join(words, " "))
 }

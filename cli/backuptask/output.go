@@ -6,9 +6,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 const (
@@ -82,8 +83,8 @@ func (c *call) readOutput(line []byte) {
 }
 
 var (
-	retrying  = regexp.MustCompile(`^(\w+\(.*?\)) returned error, retrying after \S+ (.*)`)
-	recovered = regexp.MustCompile(`^(\w+\(.*?\)) operation successful after`)
+	retrying  = lazy.Regexp(`^(\w+\(.*?\)) returned error, retrying after \S+ (.*)`)
+	recovered = lazy.Regexp(`^(\w+\(.*?\)) operation successful after`)
 )
 
 func (c *call) readError(line []byte) {
@@ -94,9 +95,9 @@ func (c *call) readError(line []byte) {
 		c.skipped = true
 		c.abort(c.explain(errUnreadable, text))
 	}
-	if request := retrying.FindStringSubmatch(text); request != nil {
+	if request := retrying().FindStringSubmatch(text); request != nil {
 		c.noteRetry(request[1], request[2], time.Now())
-	} else if request := recovered.FindStringSubmatch(text); request != nil {
+	} else if request := recovered().FindStringSubmatch(text); request != nil {
 		delete(c.failing, request[1])
 	} else if text != "" {
 		c.errors = append(c.errors[:min(len(c.errors), maxErrors-1)], strings.TrimPrefix(text, "Fatal: "))

@@ -1,13 +1,13 @@
 package completion
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/shell"
 )
 
@@ -42,13 +42,13 @@ func (cur cursor) value(f cli.Flag, before, typed string) Result {
 // enumeration matches a list of values at the beginning of a usage text: "a, b or c". remark
 // matches what may follow each value in parentheses.
 var (
-	enumeration = regexp.MustCompile(`^((?:[a-z-]+, )*)([a-z-]+) or ([a-z-]+)(?:$|[;:])`)
-	remark      = regexp.MustCompile(` \([^)]*\)`)
+	enumeration = lazy.Regexp(`^((?:[a-z-]+, )*)([a-z-]+) or ([a-z-]+)(?:$|[;:])`)
+	remark      = lazy.Regexp(` \([^)]*\)`)
 )
 
 // choices returns the values that a usage text lists.
 func choices(usage string) []string {
-	m := enumeration.FindStringSubmatch(remark.ReplaceAllString(usage, ""))
+	m := enumeration().FindStringSubmatch(remark().ReplaceAllString(usage, ""))
 	if m == nil {
 		return nil
 	}
@@ -56,12 +56,12 @@ func choices(usage string) []string {
 }
 
 // filterKeys matches the list of a filter's keys in a usage text.
-var filterKeys = regexp.MustCompile(`KEY is ((?:[a-z.!-]+, )*[a-z.!-]+(?: or [a-z.!-]+)?)`)
+var filterKeys = lazy.Regexp(`KEY is ((?:[a-z.!-]+, )*[a-z.!-]+(?: or [a-z.!-]+)?)`)
 
 // filter returns the keys of a filter, or the values of a key that has few of them.
 func (cur cursor) filter(usage, typed string) []Word {
 	key, value, given := strings.Cut(typed, "=")
-	m := filterKeys.FindStringSubmatch(usage)
+	m := filterKeys().FindStringSubmatch(usage)
 	if m == nil {
 		return nil
 	}

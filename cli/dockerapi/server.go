@@ -18,12 +18,12 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"regexp"
 	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -228,7 +228,7 @@ func (s *Server) answers() map[string]handler {
 }
 
 // versionPrefix matches the version in a path, which is optional.
-var versionPrefix = regexp.MustCompile(`^/v([0-9]{1,4})\.([0-9]{1,4})(/|$)`)
+var versionPrefix = lazy.Regexp(`^/v([0-9]{1,4})\.([0-9]{1,4})(/|$)`)
 
 // withVersion removes the version from the path, and refuses versions that the server does not speak.
 // Every answer has the headers from which clients choose their version.
@@ -238,7 +238,7 @@ func withVersion(next http.Handler) http.Handler {
 		w.Header().Set("Ostype", "linux")
 		w.Header().Set("Server", serverName())
 		limitBody(w, r)
-		m := versionPrefix.FindStringSubmatch(r.URL.Path)
+		m := versionPrefix().FindStringSubmatch(r.URL.Path)
 		if m == nil {
 			next.ServeHTTP(w, r)
 			return

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/installdir"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/packaging"
 )
 
@@ -96,14 +96,14 @@ func stopNode(ctx context.Context, s *iostreams.Streams, program string) error {
 }
 
 // shim matches the command line of the shim of a task.
-var shim = regexp.MustCompile(`^[^\x00]*containerd-shim[^\x00]*\x00-namespace\x00skep\x00`)
+var shim = lazy.Regexp(`^[^\x00]*containerd-shim[^\x00]*\x00-namespace\x00skep\x00`)
 
 // deleteNode deletes the state, the logs and the settings. It deletes nothing while a container runs, or another file system is
 // mounted below them.
 func deleteNode() error {
 	commands, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, path := range commands {
-		if line, _ := os.ReadFile(path); shim.Match(line) { // the process can have ended
+		if line, _ := os.ReadFile(path); shim().Match(line) { // the process can have ended
 			return errors.New(`containers of the node still run in another containerd; "ctr --namespace skep task ls" lists them`)
 		}
 	}

@@ -2,10 +2,11 @@ package iostreams
 
 import (
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // Users, nodes and containers choose many of the texts that ctl prints: names, labels, errors, names of files. On a terminal, such a
@@ -25,7 +26,7 @@ func (w *textWriter) Write(p []byte) (int, error) {
 	text := string(p)
 	var b strings.Builder
 	for w.colors {
-		at := colorCode.FindStringIndex(text)
+		at := colorCode().FindStringIndex(text)
 		if at == nil {
 			break
 		}
@@ -40,7 +41,7 @@ func (w *textWriter) Write(p []byte) (int, error) {
 }
 
 // colorCode matches a code that changes the colour of text.
-var colorCode = regexp.MustCompile(`\x1b\[[0-9;]*m`)
+var colorCode = lazy.Regexp(`\x1b\[[0-9;]*m`)
 
 // asksForColors reports whether the arguments of ctl contain the escape character, also in the forms of templates: --format can
 // colour its output.

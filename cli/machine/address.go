@@ -4,9 +4,10 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // The labels of a node that say how ssh reaches it. Whoever controls a manager controls them.
@@ -25,8 +26,8 @@ type address struct {
 }
 
 var (
-	hostPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
-	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._@-]*$`)
+	hostPattern = lazy.Regexp(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
+	userPattern = lazy.Regexp(`^[A-Za-z0-9_][A-Za-z0-9._@-]*$`)
 
 	errAddress = errors.New("want [USER@]HOST[:PORT]")
 )
@@ -34,11 +35,11 @@ var (
 // maxName limits the names of hosts and users. A pattern with that count is slow to compile, at each start of ctl.
 const maxName = 253
 
-func isPlainName(text string) bool { return len(text) <= maxName && hostPattern.MatchString(text) }
+func isPlainName(text string) bool { return len(text) <= maxName && hostPattern().MatchString(text) }
 
 func parseAddress(text string) (a address, err error) {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		if a.user, text = text[:at], text[at+1:]; len(a.user) > maxName || !userPattern.MatchString(a.user) {
+		if a.user, text = text[:at], text[at+1:]; len(a.user) > maxName || !userPattern().MatchString(a.user) {
 			return address{}, errAddress
 		}
 	}
@@ -90,13 +91,13 @@ func labelsOf(typed, resolved address) map[string]string {
 	return labels
 }
 
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
+var plainWord = lazy.Regexp(`^[A-Za-z0-9_@%+=:,./-]+$`)
 
 // quote returns a command line for a shell.
 func quote(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, w := range words {
-		if quoted[i] = w; !plainWord.MatchString(w) {
+		if quoted[i] = w; !plainWord().MatchString(w) {
 			quoted[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/wait"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -76,7 +76,7 @@ func (j *joining) cancelRequest(ctx context.Context) error {
 	return j.host.leave(ctx)
 }
 
-var patternCharacter = regexp.MustCompile(`[*?[\\]`)
+var patternCharacter = lazy.Regexp(`[*?[\\]`)
 
 // createToken creates a token for one use by a host of this name, whose node then waits for accept.
 func (j *joining) createToken(ctx context.Context) (ca.Token, error) {
@@ -84,7 +84,7 @@ func (j *joining) createToken(ctx context.Context) (ca.Token, error) {
 	hash := sha256.Sum256(secret.Reveal())
 	resp, err := j.api.CreateToken(context.WithoutCancel(ctx), &controlv1.CreateTokenRequest{ // undo needs the answer
 		RequestId: conn.RequestID(), SecretHash: hash[:], Role: j.role, Ttl: int64(tokenLife), Uses: 1, Approve: true,
-		Name: patternCharacter.ReplaceAllString(j.host.facts.daemon.Name, `\$0`), Labels: j.nodeLabels, Description: "ctl machine add " + j.host.name,
+		Name: patternCharacter().ReplaceAllString(j.host.facts.daemon.Name, `\$0`), Labels: j.nodeLabels, Description: "ctl machine add " + j.host.name,
 	})
 	if err != nil {
 		return ca.Token{}, err

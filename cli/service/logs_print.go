@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"hash/fnv"
 	"io"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -178,11 +178,11 @@ func (p *logPrinter) prefix(to *logOutput, l *localv1.LogLine) {
 }
 
 // colorCode matches the codes with which programs colour their output.
-var colorCode = regexp.MustCompile(`\x1b\[[0-9;:]*m`)
+var colorCode = lazy.Regexp(`\x1b\[[0-9;:]*m`)
 
 // terminalText returns the text of a line without characters that control a terminal.
 func terminalText(text []byte) string {
-	line := strings.TrimRight(string(colorCode.ReplaceAll(text, nil)), "\r")
+	line := strings.TrimRight(string(colorCode().ReplaceAll(text, nil)), "\r")
 	return rpc.OneLine(line, len(line))
 }
 

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -29,12 +29,12 @@ func (p *parser) devices(name string) []*modelv1.Device {
 
 // devicePermissions matches a path with permissions. Numbers after a colon, also hexadecimal ones, belong to the
 // path, as in many paths below /dev/serial.
-var devicePermissions = regexp.MustCompile(`^(/.+):([a-zA-Z]*[g-zG-Z][a-zA-Z]*)$`)
+var devicePermissions = lazy.Regexp(`^(/.+):([a-zA-Z]*[g-zG-Z][a-zA-Z]*)$`)
 
 // parseDevice parses "PATH[:PATH][:rwm]" or the name of a CDI device. Defaults stay empty.
 func parseDevice(text string) *modelv1.Device {
 	d := &modelv1.Device{Source: text}
-	if m := devicePermissions.FindStringSubmatch(text); m != nil {
+	if m := devicePermissions().FindStringSubmatch(text); m != nil {
 		d.Source, d.Permissions = m[1], orderPermissions(strings.ToLower(m[2]))
 	}
 	if source, target, found := strings.Cut(d.GetSource(), ":/"); found {

@@ -1,10 +1,12 @@
 package spec
 
 import (
-	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // CreateFlags returns the flags of "service create" that describe the service.
@@ -75,14 +77,15 @@ func UpdateFlags() []cli.Flag {
 }
 
 // defaultText matches the default value in a flag's usage text.
-var defaultText = regexp.MustCompile(` \(default: [^)]*\)|; default: [^)]*`)
+var defaultText = lazy.Regexp(` \(default: [^)]*\)|; default: [^)]*`)
 
 // withoutDefaults removes the defaults from the usage texts, because an update leaves
 // unset fields unchanged.
 func withoutDefaults(flags []cli.Flag) []cli.Flag {
 	for _, f := range flags {
-		if t, ok := f.(*cli.StringFlag); ok {
-			t.Usage = defaultText.ReplaceAllString(t.Usage, "")
+		// Every command builds these flags, and the expression is slow on the many texts without a default.
+		if t, ok := f.(*cli.StringFlag); ok && strings.Contains(t.Usage, "default:") {
+			t.Usage = defaultText().ReplaceAllString(t.Usage, "")
 		}
 	}
 	return flags

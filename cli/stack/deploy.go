@@ -3,7 +3,6 @@ package stack
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // deployFlags returns the flags that decide what a deployment changes.
@@ -26,7 +26,7 @@ func deployFlags() []cli.Flag {
 }
 
 // stackName matches the names that the services of a stack can begin with.
-var stackName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]*$`)
+var stackName = lazy.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9_-]*$`)
 
 // checkDeployFlags refuses a command line that needs no file to be wrong.
 func checkDeployFlags(c *cli.Context) error {
@@ -37,7 +37,7 @@ func checkDeployFlags(c *cli.Context) error {
 	if err := oneStack(c); err != nil {
 		return err
 	}
-	if name := c.Args().First(); !stackName.MatchString(name) {
+	if name := c.Args().First(); !stackName().MatchString(name) {
 		return iostreams.UsageError("stack name %q: want letters, digits, - and _, with a letter or digit at the beginning", name)
 	}
 	if mode := c.String("resolve-image"); !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, mode) {

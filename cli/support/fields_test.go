@@ -72,7 +72,7 @@ func TestANodeCannotNameTheFilesOfItsReport(t *testing.T) {
 	t.Parallel()
 	parts := []*localv1.ReadReportResponse{{Name: "../../.profile", Data: []byte("x")}, {Name: report.Journal, Data: []byte("pass")}, {Name: report.Journal, Data: []byte("word=planted")}}
 	b := &bundle{}
-	err := b.addReport(unsafeInPath.ReplaceAllString("../a b", "_"), func() (m *localv1.ReadReportResponse, err error) {
+	err := b.addReport(unsafeInPath().ReplaceAllString("../a b", "_"), func() (m *localv1.ReadReportResponse, err error) {
 		if len(parts) == 0 {
 			return nil, io.EOF
 		}

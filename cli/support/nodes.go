@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/report"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -28,7 +28,7 @@ const (
 var reportFiles = []string{report.Journal, report.Firewall, report.Disks, report.Metrics}
 
 // unsafeInPath matches the characters of a node's name that are not in the name of its directory.
-var unsafeInPath = regexp.MustCompile(`^\.|[^\w.-]`)
+var unsafeInPath = lazy.Regexp(`^\.|[^\w.-]`)
 
 // addThisHost adds the report of the local daemon. If that does not answer, the command itself reads the host.
 func (b *bundle) addThisHost(ctx context.Context) {
@@ -72,7 +72,7 @@ func (b *bundle) addNodes(ctx context.Context, named []string) {
 }
 
 func (b *bundle) addNode(ctx context.Context, ref, name string) {
-	dir := "nodes/" + unsafeInPath.ReplaceAllString(name, "_")
+	dir := "nodes/" + unsafeInPath().ReplaceAllString(name, "_")
 	b.try(ctx, dir, func(ctx context.Context) error {
 		req := &controlv1.ReadNodeReportRequest{Ref: ref, Report: &localv1.ReadReportRequest{Since: int64(b.since)}}
 		stream, err := conn.Watch(ctx, b.api, controlv1.ControlClient.ReadNodeReport, req, nil)

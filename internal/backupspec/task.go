@@ -5,11 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -106,7 +106,7 @@ func ParseKeep(text string) (int, error) {
 	return days, nil
 }
 
-var repository = regexp.MustCompile(`^(rest:https?://|s3:|azure:|b2:|swift:)[\w\[][\w.:/%+=~\[\]-]*$`)
+var repository = lazy.Regexp(`^(rest:https?://|s3:|azure:|b2:|swift:)[\w\[][\w.:/%+=~\[\]-]*$`)
 
 // CheckRepository returns an error for a location that the image cannot use. It does not quote the location, which can
 // contain a password.
@@ -114,7 +114,7 @@ func CheckRepository(location string) error {
 	switch {
 	case strings.Contains(location, "@"):
 		return errors.New("--repository: each viewer can read it, so put RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD into the secret of --login")
-	case len(location) > maxRepository || !repository.MatchString(location):
+	case len(location) > maxRepository || !repository().MatchString(location):
 		return fmt.Errorf("--repository: want s3:HOST/BUCKET, rest:https://HOST, or azure:, b2: or swift: with CONTAINER:/PATH, in at most %d bytes", maxRepository)
 	}
 	return nil

@@ -4,15 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // volumeTarget matches no placeholder, which could become any path.
-var volumeTarget = regexp.MustCompile(`^` + DataDir + `/\w[\w.-]*$`)
+var volumeTarget = lazy.Regexp(`^` + DataDir + `/\w[\w.-]*$`)
 
 // CheckTemplate returns an error if a template with [Image] could run anything but a [Task]. Trusted images exempt the image.
 func CheckTemplate(t *modelv1.TaskTemplate) error {
@@ -26,7 +26,7 @@ func CheckTemplate(t *modelv1.TaskTemplate) error {
 		return errors.New("it takes no device and no identity")
 	}
 	for _, m := range c.GetMounts() {
-		if m.GetTarget() != TempDir && !volumeTarget.MatchString(m.GetTarget()) {
+		if m.GetTarget() != TempDir && !volumeTarget().MatchString(m.GetTarget()) {
 			return fmt.Errorf("mount at %.100q: want %s/NAME or %s", m.GetTarget(), DataDir, TempDir)
 		}
 	}

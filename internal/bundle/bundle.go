@@ -11,7 +11,8 @@ package bundle
 import (
 	"archive/zip"
 	"errors"
-	"regexp"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // Self is the file of this program, also after an upgrade has replaced it.
@@ -24,8 +25,8 @@ var ErrNone = errors.New("this build of ctl contains no container runtime")
 const InstallHint = `this ctl is only a client; a host needs a release, or "make install" in a clone: https://github.com/skep-project/skep/blob/main/docs/install.md`
 
 var (
-	comment = regexp.MustCompile(`^skep-runtime ([0-9a-f]{16})$`)
-	validID = regexp.MustCompile(`^[0-9a-f]{16}$`)
+	comment = lazy.Regexp(`^skep-runtime ([0-9a-f]{16})$`)
+	validID = lazy.Regexp(`^[0-9a-f]{16}$`)
 )
 
 // Contains reports whether a program contains a runtime.
@@ -35,5 +36,5 @@ func Contains(program string) bool {
 		return false
 	}
 	defer archive.Close() //nolint:errcheck // only read
-	return comment.MatchString(archive.Comment)
+	return comment().MatchString(archive.Comment)
 }

@@ -69,7 +69,7 @@ func open(program string) (archive *zip.ReadCloser, id string, err error) {
 	if err != nil {
 		return nil, "", fmt.Errorf("unpack the container runtime: %w", err)
 	}
-	match := comment.FindStringSubmatch(archive.Comment)
+	match := comment().FindStringSubmatch(archive.Comment)
 	if match == nil {
 		_ = archive.Close() // only read
 		return nil, "", ErrNone
@@ -181,7 +181,7 @@ func removeUnused(parent, keep string) error {
 	}
 	entries, err := os.ReadDir(parent)
 	for _, e := range entries {
-		if dir := filepath.Join(parent, e.Name()); err == nil && validID.MatchString(e.Name()) && dir != keep && !used[e.Name()] {
+		if dir := filepath.Join(parent, e.Name()); err == nil && validID().MatchString(e.Name()) && dir != keep && !used[e.Name()] {
 			err = errors.Join(os.Rename(dir, removed), os.RemoveAll(removed))
 		}
 	}

@@ -5,12 +5,12 @@ package calendar
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	cron "github.com/netresearch/go-cron"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -56,12 +56,12 @@ func Parse(s *modelv1.Schedule) (Calendar, error) {
 
 // sharedZone matches the names of the time zone database, which this program contains. Hosts have more files beside
 // them, such as localtime and posix/Europe/Berlin.
-var sharedZone = regexp.MustCompile(`^[A-Z][\w+-]*(/[A-Z][\w+-]*)*$`)
+var sharedZone = lazy.Regexp(`^[A-Z][\w+-]*(/[A-Z][\w+-]*)*$`)
 
 // CheckNewZone returns an error for a time zone that only some hosts have, or that differs between them. Parse accepts
 // it, because stored schedules can have one.
 func CheckNewZone(name string) error {
-	if name != "" && (name == "Local" || !sharedZone.MatchString(name)) {
+	if name != "" && (name == "Local" || !sharedZone().MatchString(name)) {
 		return fmt.Errorf("time zone %q: the managers can have different ones; want a name such as Europe/Berlin", name)
 	}
 	return nil

@@ -1,20 +1,19 @@
 package clusterspec
 
 import (
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // MaxPlatforms limits the platforms of a service. The managers refuse more, and [Platforms] returns none instead.
 const MaxPlatforms = 64
 
-var platformPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9_-]{1,32}/[a-z0-9_-]{1,32}$`) })
+var platformPattern = lazy.Regexp(`^[a-z0-9_-]{1,32}/[a-z0-9_-]{1,32}$`)
 
 // IsPlatform reports whether text has the form "OS/ARCHITECTURE", with up to 32 characters each.
 func IsPlatform(text string) bool { return platformPattern().MatchString(text) }

@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"regexp"
 	"strings"
-	"sync"
 	"unicode"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -18,10 +17,10 @@ const AllDevicePermissions = "rwm"
 // cdiName matches the name of a CDI device: VENDOR/CLASS=DEVICE.
 //
 // Source: the Container Device Interface specification, "CDI JSON Specification".
-var cdiName = regexp.MustCompile(`^[a-zA-Z]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?/[a-zA-Z]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?=[a-zA-Z0-9]([a-zA-Z0-9_.:-]*[a-zA-Z0-9])?$`)
+var cdiName = lazy.Regexp(`^[a-zA-Z]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?/[a-zA-Z]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?=[a-zA-Z0-9]([a-zA-Z0-9_.:-]*[a-zA-Z0-9])?$`)
 
 // IsCDIDevice reports whether the source of a device is the name of a CDI device and not a path.
-func IsCDIDevice(source string) bool { return cdiName.MatchString(source) }
+func IsCDIDevice(source string) bool { return cdiName().MatchString(source) }
 
 // ValidateDevices returns the reasons for which no container could get all of the devices.
 func ValidateDevices(devices []*modelv1.Device) (faults []error) {
@@ -101,7 +100,7 @@ func isCDIPattern(pattern string) bool {
 const MaxGenericResources = 100
 
 // resourceKind matches the kind of a generic resource.
-var resourceKind = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_./-]{0,62}[a-zA-Z0-9])?$`) })
+var resourceKind = lazy.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9_./-]{0,62}[a-zA-Z0-9])?$`)
 
 // ValidResourceKind reports whether kind can be the kind of a generic resource, such as "gpu".
 func ValidResourceKind(kind string) bool { return resourceKind().MatchString(kind) }

@@ -3,11 +3,11 @@ package containerspec
 import (
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -15,7 +15,7 @@ import (
 const maxProbePath = 1024
 
 // probePath matches a path with its query that can stand in a request line as it is.
-var probePath = regexp.MustCompile(`^/([\w.~!$&'()*+,;=:@/?\[\]-]|%[[:xdigit:]]{2})*$`)
+var probePath = lazy.Regexp(`^/([\w.~!$&'()*+,;=:@/?\[\]-]|%[[:xdigit:]]{2})*$`)
 
 // ParseHTTPProbe parses PORT or PORT/PATH.
 func ParseHTTPProbe(text string) (*modelv1.HealthProbe, error) {
@@ -47,7 +47,7 @@ func CheckProbe(p *modelv1.HealthProbe) error {
 		return fmt.Errorf("port %d: want 1 to 65535", p.GetPort())
 	case len(path) > maxProbePath:
 		return fmt.Errorf("the path has %d bytes: at most %d", len(path), maxProbePath)
-	case path != "" && !probePath.MatchString(path):
+	case path != "" && !probePath().MatchString(path):
 		return fmt.Errorf("path %.100q: want / and the characters of a URL; encode others, such as a space as %%20", path)
 	}
 	return nil

@@ -12,10 +12,11 @@ package faults
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // A List collects the faults of a request. The zero value has none.
@@ -38,11 +39,11 @@ func (l *List) AddError(what string, err error) {
 // maxName limits the name of an object, in bytes. A longer one is a fault.
 const maxName = 63
 
-var namePattern = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_-]*[a-zA-Z0-9])?$`)
+var namePattern = lazy.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9_-]*[a-zA-Z0-9])?$`)
 
 // Name validates the name of an object.
 func (l *List) Name(what, name string) {
-	l.Check(len(name) <= maxName && namePattern.MatchString(name),
+	l.Check(len(name) <= maxName && namePattern().MatchString(name),
 		"%s %q: want 1 to %d letters, digits, - and _, with a letter or digit at both ends", what, name, maxName)
 }
 

@@ -2,7 +2,6 @@ package featurelevel
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"text/template/parse"
@@ -10,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -28,7 +28,7 @@ func valueNeeds(t *modelv1.TaskTemplate) (needs []Need) {
 	add(slices.ContainsFunc(texts, hasCondition), Fourth, "a placeholder with if or with")
 	add(t.GetDefaults() > 1, Third, "version 2 of the container defaults")
 	add(slices.ContainsFunc(c.GetCapAdd(), isAll), Second, "adding all capabilities")
-	add(slices.ContainsFunc(texts, platform.MatchString), Second, "a placeholder for the platform")
+	add(slices.ContainsFunc(texts, platform().MatchString), Second, "a placeholder for the platform")
 	return needs
 }
 
@@ -54,7 +54,7 @@ func IsVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_M
 
 // platform matches a placeholder for the platform of the node. Agents of the first level
 // reject it.
-var platform = regexp.MustCompile(`\{\{[^}]*\.Node\.Platform\b`)
+var platform = lazy.Regexp(`\{\{[^}]*\.Node\.Platform\b`)
 
 // expandedTexts returns the texts in which agents replace placeholders.
 func expandedTexts(t *modelv1.TaskTemplate) []string {

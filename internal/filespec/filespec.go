@@ -1,10 +1,10 @@
 package filespec
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/placeholder"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -22,7 +22,7 @@ const (
 const templateDriver = "golang"
 
 // fileName is Docker's pattern for names of secrets and configs.
-var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
+var fileName = lazy.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
 
 // kindRules are the rules in which secrets differ from configs.
 type kindRules struct {
@@ -69,6 +69,6 @@ func ValidateLabels(f *faults.List, labels map[string]string) {
 
 // ValidateName adds a fault if no secret or config can have the name.
 func ValidateName(f *faults.List, name string) {
-	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
+	f.Check(len(name) <= maxFileName && fileName().MatchString(name),
 		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
 }

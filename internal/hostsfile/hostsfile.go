@@ -16,7 +16,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
@@ -24,6 +23,7 @@ import (
 	"github.com/containerd/log"
 	"github.com/sirupsen/logrus"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/textfile"
 )
 
@@ -118,7 +118,7 @@ func decodedHosts(ctx context.Context, tempDir string, options config.HostOption
 }
 
 // quoted matches the strings in a hosts.toml.
-var quoted = regexp.MustCompile(`"([^"\n]+)"|'([^'\n]+)'`)
+var quoted = lazy.Regexp(`"([^"\n]+)"|'([^'\n]+)'`)
 
 // copyHosts writes text as the hosts.toml of a directory below root and returns that
 // directory. Certificates and keys that the text names by a relative path are found from
@@ -132,7 +132,7 @@ func copyHosts(root, path string, text []byte) (dir string, err error) {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, Name), text, 0o600)); err != nil {
 		return "", err
 	}
-	for _, match := range quoted.FindAllSubmatch(text, -1) {
+	for _, match := range quoted().FindAllSubmatch(text, -1) {
 		file := filepath.Join(original, string(match[1])+string(match[2]))
 		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 			continue // not a file's name, or containerd reports that the file is missing
@@ -188,7 +188,7 @@ func hostsFault(path string, text []byte, fault error) error {
 		row, _ = at.Position()
 	}
 	for i, line := range lines {
-		code, _, _ := strings.Cut(quoted.ReplaceAllString(line, ""), "#")
+		code, _, _ := strings.Cut(quoted().ReplaceAllString(line, ""), "#")
 		if i+1 == row && strings.Contains(code, textfile.NoBreakSpace) || row == 0 && inValue && strings.Contains(line, textfile.NoBreakSpace) {
 			return fmt.Errorf("%s: line %d: %s", path, i+1, textfile.NoBreakSpaceFault("TOML"))
 		}

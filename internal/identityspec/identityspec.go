@@ -11,16 +11,15 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/moby/sys/signal"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,8 +45,8 @@ const (
 )
 
 var (
-	tokenName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9][\w.-]{0,62}$`) })
-	audience  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[!-~]{1,255}$`) })
+	tokenName = lazy.Regexp(`^[a-zA-Z0-9][\w.-]{0,62}$`)
+	audience  = lazy.Regexp(`^[!-~]{1,255}$`)
 )
 
 // Complete adds the faults of the identity of a template, and sorts its tokens. The caller must own t.

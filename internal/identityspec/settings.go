@@ -3,11 +3,11 @@ package identityspec
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,9 +20,9 @@ const (
 
 var (
 	// Source: section 2.1 of the SPIFFE ID standard. Parsers of certificates also refuse an empty label.
-	domain = regexp.MustCompile(`^[a-z0-9_-]+(\.[a-z0-9_-]+)*$`)
+	domain = lazy.Regexp(`^[a-z0-9_-]+(\.[a-z0-9_-]+)*$`)
 	// Source: OpenID Connect Core, section 2. The discovery document is below it, so it does not end with a slash.
-	issuerURL = regexp.MustCompile(`^https://[\w.:\[\]-]+(/[\w.~%+-]+)*$`)
+	issuerURL = lazy.Regexp(`^https://[\w.:\[\]-]+(/[\w.~%+-]+)*$`)
 )
 
 // CheckSettings adds the faults of the settings of a swarm, which may be nil.
@@ -36,7 +36,7 @@ func CheckSettings(f *faults.List, s *modelv1.ServiceCertSettings) {
 
 // CheckTrustDomain returns an error unless name is a trust domain, or empty for the default.
 func CheckTrustDomain(name string) error {
-	if name != "" && (len(name) > maxDomain || !domain.MatchString(name)) {
+	if name != "" && (len(name) > maxDomain || !domain().MatchString(name)) {
 		return fmt.Errorf("want a name such as example.com, of at most %d small letters, digits and . _ -", maxDomain)
 	}
 	return nil
@@ -44,7 +44,7 @@ func CheckTrustDomain(name string) error {
 
 // CheckTokenIssuer is CheckTrustDomain for the issuer of tokens.
 func CheckTokenIssuer(url string) error {
-	if url != "" && (len(url) > maxIssuer || !issuerURL.MatchString(url)) {
+	if url != "" && (len(url) > maxIssuer || !issuerURL().MatchString(url)) {
 		return fmt.Errorf("want https://HOST[/PATH] of at most %d bytes, without a last slash", maxIssuer)
 	}
 	return nil

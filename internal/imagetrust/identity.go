@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,14 +16,14 @@ import (
 const maxName = 512
 
 var (
-	oneWord = regexp.MustCompile(`^[!-~]+$`)
-	anyURL  = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/*]+[^*]*$`)
+	oneWord = lazy.Regexp(`^[!-~]+$`)
+	anyURL  = lazy.Regexp(`^[a-z][a-z0-9+.-]*://[^/*]+[^*]*$`)
 	// A wildcard needs a host and an owner before it. With "https://github.com/*", every account could sign.
-	urlPrefix = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/*]+/[^/*][^*]*([/@]|@[^*]*[^*.])\*$`)
+	urlPrefix = lazy.Regexp(`^[a-z][a-z0-9+.-]*://[^/*]+/[^/*][^*]*([/@]|@[^*]*[^*.])\*$`)
 	// The source of CircleCI has no scheme.
-	validSource = regexp.MustCompile(`^([a-z][a-z0-9+.-]*://)?[^/*]+\.[^/*]+/[^/*][^*]*(([/@]|@[^*]*[^*.])\*)?$`)
+	validSource = lazy.Regexp(`^([a-z][a-z0-9+.-]*://)?[^/*]+\.[^/*]+/[^/*][^*]*(([/@]|@[^*]*[^*.])\*)?$`)
 	// regexpSyntax finds what users copy from --certificate-identity-regexp of cosign.
-	regexpSyntax = regexp.MustCompile(`[\\^$*]|\.\+`)
+	regexpSyntax = lazy.Regexp(`[\\^$*]|\.\+`)
 )
 
 // A Verification is what skep-verify has found in a signature with a certificate. It has either a fault or the other fields.
@@ -41,13 +41,13 @@ func CheckIdentity(s *modelv1.ImageSigner) error {
 	switch {
 	case issuer == "" || identity == "" || len(s.GetPublicKey()) > 0:
 		return errors.New("want an issuer and an identity, or only a key")
-	case max(len(issuer), len(identity), len(source)) > maxName || !oneWord.MatchString(issuer+identity+source):
+	case max(len(issuer), len(identity), len(source)) > maxName || !oneWord().MatchString(issuer+identity+source):
 		return fmt.Errorf("want an issuer, an identity and a source of at most %d ASCII characters each, without spaces", maxName)
-	case !anyURL.MatchString(issuer):
+	case !anyURL().MatchString(issuer):
 		return fmt.Errorf("issuer %q: want the URL of an OpenID provider", issuer)
-	case !urlPrefix.MatchString(identity) && regexpSyntax.MatchString(identity):
+	case !urlPrefix().MatchString(identity) && regexpSyntax().MatchString(identity):
 		return fmt.Errorf(`identity %q: want no regular expression; only a URL with a host and an owner can end with "/*", or with "*" in its ref`, identity)
-	case source != "" && !validSource.MatchString(source):
+	case source != "" && !validSource().MatchString(source):
 		return fmt.Errorf(`source %q: want the URL of a repository, or REPOSITORY@REF; after an owner, it can end with "/*", or with "*" in its ref`, source)
 	}
 	return nil

@@ -11,21 +11,22 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // A key for RSA with fewer or more bits is refused.
 const minRSABits, maxRSABits = 2048, 8192
 
 // pemBlock matches the type and the content of a block of PEM, wherever its lines begin and end.
-var pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END `)
+var pemBlock = lazy.Regexp(`(?s)-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END `)
 
 // DecodeKey returns the public key in a file of "cosign generate-key-pair" or "cosign public-key". The key may be indented or on
 // one line, as in a copy from YAML or JSON. Its errors do not quote the file, which can be a private key.
 func DecodeKey(file []byte) ([]byte, error) {
-	blocks := pemBlock.FindAllStringSubmatch(string(file), -1)
+	blocks := pemBlock().FindAllStringSubmatch(string(file), -1)
 	switch {
 	case slices.ContainsFunc(blocks, func(b []string) bool { return slices.Contains(strings.Fields(b[1]), "PRIVATE") }):
 		return nil, errors.New("the file has a private key: want only its public key")

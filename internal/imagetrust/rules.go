@@ -5,13 +5,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -25,7 +25,7 @@ const (
 // MaxRootBytes limits the root of Sigstore. A larger one is refused.
 const MaxRootBytes = 64 << 10
 
-var signerName = regexp.MustCompile(`^[\w.@+-]{1,100}$`)
+var signerName = lazy.Regexp(`^[\w.@+-]{1,100}$`)
 
 // ErrNoRule means that the swarm has no rule with a pattern, or that the rule has no such signer.
 var ErrNoRule = errors.New("not found")
@@ -95,7 +95,7 @@ func checkSigner(s *modelv1.ImageSigner) error {
 	if isIdentity(s) {
 		return CheckIdentity(s)
 	}
-	if !signerName.MatchString(s.GetName()) {
+	if !signerName().MatchString(s.GetName()) {
 		return fmt.Errorf("signer %q: want a name of at most 100 letters, digits and . _ @ + -", faults.Truncate(s.GetName()))
 	}
 	if _, err := parseKey(s.GetPublicKey()); err != nil {

@@ -4,22 +4,23 @@ import (
 	"bytes"
 	"encoding/json"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // colours matches the sequences with which programs colour their output.
-var colours = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
+var colours = lazy.Regexp("\x1b\\[[0-9;]*[A-Za-z]")
 
 // Readable returns a line as valid UTF-8 without colour codes. Of a JSON object with a message, it returns the message
 // and then key=value for each other field.
 func Readable(line []byte) string {
 	text := strings.TrimRight(strings.ToValidUTF8(string(line), "\uFFFD"), "\r")
 	if strings.Contains(text, "\x1b") {
-		text = colours.ReplaceAllString(text, "")
+		text = colours().ReplaceAllString(text, "")
 	}
 	var fields map[string]json.RawMessage
 	if !strings.HasPrefix(text, "{") || json.Unmarshal([]byte(text), &fields) != nil {

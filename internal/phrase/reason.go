@@ -3,6 +3,8 @@ package phrase
 import (
 	"regexp"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // Managers store these reasons, and later compare them as a whole.
@@ -49,8 +51,8 @@ func PinCommand(volume string) string {
 // ConfirmPinCommand returns the command that pins a volume where it is, and so ends the wait of jobs.
 func ConfirmPinCommand(volume string) string { return "ctl volume create --opt pin=true " + volume }
 
-var pinCommand = regexp.MustCompile(regexp.QuoteMeta(ConfirmPinCommand("")) + `(--node NODE )?\w[\w.-]*$`)
+var pinCommand = lazy.Regexp(regexp.QuoteMeta(ConfirmPinCommand("")) + `(--node NODE )?\w[\w.-]*$`)
 
 // FindPinCommand returns the [PinCommand] or [ConfirmPinCommand] at the end of reason, or "". The rest of a reason can contain host names and
 // constraints, which must not become a command.
-func FindPinCommand(reason string) string { return pinCommand.FindString(reason) }
+func FindPinCommand(reason string) string { return pinCommand().FindString(reason) }

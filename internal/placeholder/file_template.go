@@ -3,10 +3,10 @@ package placeholder
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"text/template"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -37,7 +37,7 @@ func ParseFileTemplate(data []byte) (*FileTemplate, error) {
 	t := &FileTemplate{run: &fileExpansion{}}
 	parsed, err := template.New("file").Option("missingkey=error").Funcs(t.run.functions()).Parse(text)
 	if err != nil {
-		if m := parseErrorLine.FindStringSubmatch(err.Error()); m != nil {
+		if m := parseErrorLine().FindStringSubmatch(err.Error()); m != nil {
 			return nil, fmt.Errorf("invalid template in line %s", m[1])
 		}
 		return nil, errors.New("invalid template")
@@ -54,7 +54,7 @@ func ParseFileTemplate(data []byte) (*FileTemplate, error) {
 	return t, nil
 }
 
-var parseErrorLine = regexp.MustCompile(`^template: file:(\d+):`)
+var parseErrorLine = lazy.Regexp(`^template: file:(\d+):`)
 
 // Expand returns the file for one task. container has the expanded environment of the task. read returns
 // the data of another secret or config of the task. Expand must not run twice at the same time.

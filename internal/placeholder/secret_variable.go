@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"text/template"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -110,11 +110,11 @@ func escapeForURL(args ...any) string {
 	return strings.ReplaceAll(template.URLQueryEscaper(args...), "+", "%20")
 }
 
-var secretPlaceholder = regexp.MustCompile(`\{\{[-\s]*secret\b`)
+var secretPlaceholder = lazy.Regexp(`\{\{[-\s]*secret\b`)
 
 // invalidTemplate returns an error with an example of what text probably means.
 func invalidTemplate(text string) error {
-	if secretPlaceholder.MatchString(text) {
+	if secretPlaceholder().MatchString(text) {
 		return errors.New(`invalid template; want {{secret "NAME"}} or {{secret "NAME" | urlquery}}, with double quotes`)
 	}
 	return errTemplate

@@ -2,9 +2,10 @@ package placeholder
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"text/template"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // templateFunctions are versions of the functions of text/template that make new texts. They limit the
@@ -21,7 +22,7 @@ type templateFunctions struct {
 const maxPadding = 999
 
 // widePadding matches a larger one.
-var widePadding = regexp.MustCompile(`%[^a-zA-Z%]*\d{4}`)
+var widePadding = lazy.Regexp(`%[^a-zA-Z%]*\d{4}`)
 
 func (t *templateFunctions) functions() template.FuncMap {
 	return template.FuncMap{
@@ -38,7 +39,7 @@ func (t *templateFunctions) printf(format string, args ...any) (string, error) {
 	if err := t.count(len(format)); err != nil {
 		return "", err
 	}
-	if widePadding.MatchString(strings.ReplaceAll(format, "%%", "")) || strings.Contains(format, "*") && hasWideArgument(args) {
+	if widePadding().MatchString(strings.ReplaceAll(format, "%%", "")) || strings.Contains(format, "*") && hasWideArgument(args) {
 		return t.fail(errTooLong)
 	}
 	if strings.Contains(format, "[") { // each verb can contain the largest argument, with padding

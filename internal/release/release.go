@@ -19,9 +19,10 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // Published is the address of the published releases.
@@ -90,9 +91,9 @@ func open(ctx context.Context, place, version string, trust Trust) (*Release, er
 func (r *Release) String() string { return Redact(r.place) }
 
 // Redact returns a folder, or a URL without its user and password.
-func Redact(place string) string { return userInfo.ReplaceAllString(place, "$1") }
+func Redact(place string) string { return userInfo().ReplaceAllString(place, "$1") }
 
-var userInfo = regexp.MustCompile(`^(https?://).*@`)
+var userInfo = lazy.Regexp(`^(https?://).*@`)
 
 func (r *Release) readList(ctx context.Context, trust Trust) error {
 	var list, signature bytes.Buffer
@@ -118,13 +119,13 @@ func (r *Release) readList(ctx context.Context, trust Trust) error {
 }
 
 // listLine matches a line of sha256sum. A name cannot lead out of the folder.
-var listLine = regexp.MustCompile(`^([0-9a-f]{64}) [ *]([A-Za-z0-9][A-Za-z0-9._+~^-]*)$`)
+var listLine = lazy.Regexp(`^([0-9a-f]{64}) [ *]([A-Za-z0-9][A-Za-z0-9._+~^-]*)$`)
 
 func parseList(text string) (map[string]string, error) {
 	sums := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
-		switch m := listLine.FindStringSubmatch(line); {
+		switch m := listLine().FindStringSubmatch(line); {
 		case line == "":
 		case m == nil:
 			return nil, fmt.Errorf("%s, line %d: want a SHA-256 and the name of a file", listFile, i+1)
@@ -137,14 +138,14 @@ func parseList(text string) (map[string]string, error) {
 	return sums, nil
 }
 
-var versionText = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.+-]{0,99}$`)
+var versionText = lazy.Regexp(`^[A-Za-z0-9][A-Za-z0-9.+-]{0,99}$`)
 
 func (r *Release) readVersion(ctx context.Context) error {
 	var text bytes.Buffer
 	if err := r.copyListed(ctx, &text, versionFile, maxText); err != nil {
 		return err
 	}
-	if r.Version = strings.TrimSpace(text.String()); !versionText.MatchString(r.Version) {
+	if r.Version = strings.TrimSpace(text.String()); !versionText().MatchString(r.Version) {
 		return fmt.Errorf("%s: want one line with a version", versionFile)
 	}
 	return nil

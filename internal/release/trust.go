@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // namespace keeps a signature that the same key has made for another purpose, such as a commit, from counting for a release.
@@ -52,11 +53,11 @@ func TrustKeys(text []byte) (Trust, error) {
 }
 
 // signerPrefix matches what a list of signers has before a key of releases.
-var signerPrefix = regexp.MustCompile(`^release@skep\s+(namespaces="` + namespace + `"\s+)?`)
+var signerPrefix = lazy.Regexp(`^release@skep\s+(namespaces="` + namespace + `"\s+)?`)
 
 // parseKey refuses options, such as valid-before, because ignoring one would trust a key more than the file does.
 func parseKey(line string) (ssh.PublicKey, error) {
-	key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(signerPrefix.ReplaceAllString(line, "")))
+	key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(signerPrefix().ReplaceAllString(line, "")))
 	if err != nil || len(options) > 0 {
 		return nil, errors.New(`want a public key, such as "ssh-ed25519 AAAA…", with at most release@skep and its namespace before it`)
 	}

@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf16"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/phrase"
 )
 
@@ -33,22 +34,22 @@ const secretName = `(?i:passw|passphrase|pwd|secret|token|credential|authorizati
 const quotedOrWord = `(\\"(?:[^\n\\]|\\[^"\n])*\\"|"(?:[^"\n\\]|\\.)*"|'[^'\n]*'|\S+)`
 
 // shapes find secrets by their form or by the words before them. The first group is the secret.
-var shapes = []*regexp.Regexp{
-	regexp.MustCompile(`(?i)(?:SWMTKN|SKEPKEY|AGE-SECRET-KEY)-([\w-]+)`),
-	regexp.MustCompile(`(?s)PRIVATE KEY-----(.*?(?:PRIVATE KEY-----|\z))`),
-	regexp.MustCompile(`://([^\s"]*)@`),
-	regexp.MustCompile(`://[^\s"?]*\?([^\s"]+)`),
-	regexp.MustCompile(`(?i)\b(?:bearer|basic) +(\S+)`),
-	regexp.MustCompile(secretName + `\\?["']? *[=:] *` + quotedOrWord),
-	regexp.MustCompile(`--[\w-]*` + secretName + ` +` + quotedOrWord),
+var shapes = []func() *regexp.Regexp{
+	lazy.Regexp(`(?i)(?:SWMTKN|SKEPKEY|AGE-SECRET-KEY)-([\w-]+)`),
+	lazy.Regexp(`(?s)PRIVATE KEY-----(.*?(?:PRIVATE KEY-----|\z))`),
+	lazy.Regexp(`://([^\s"]*)@`),
+	lazy.Regexp(`://[^\s"?]*\?([^\s"]+)`),
+	lazy.Regexp(`(?i)\b(?:bearer|basic) +(\S+)`),
+	lazy.Regexp(secretName + `\\?["']? *[=:] *` + quotedOrWord),
+	lazy.Regexp(`--[\w-]*` + secretName + ` +` + quotedOrWord),
 	// The command and the output of health checks, the output of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
-	regexp.MustCompile(phrase.QuotePattern),
+	lazy.Regexp(phrase.QuotePattern),
 	// Older nodes quote the output of the commands of snapshots and identities in these forms.
-	regexp.MustCompile(`its command (?:exited with code|has ended with) \d+: (.+)`),
+	lazy.Regexp(`its command (?:exited with code|has ended with) \d+: (.+)`),
 }
 
 // longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.
-var longWord = regexp.MustCompile(`[A-Za-z0-9+/_-]{24,}`)
+var longWord = lazy.Regexp(`[A-Za-z0-9+/_-]{24,}`)
 
 // A Mask replaces secrets in texts: those with a known form, and the values that were added to it, also if a cut has left only
 // their beginning. The zero Mask has no values. A Mask is not safe for concurrent use.
@@ -141,11 +142,11 @@ func (m *Mask) Apply(text string) string {
 		}
 	}
 	for _, shape := range shapes {
-		for _, at := range shape.FindAllStringSubmatchIndex(text, -1) {
+		for _, at := range shape().FindAllStringSubmatchIndex(text, -1) {
 			hide(at[2], at[3])
 		}
 	}
-	for _, at := range longWord.FindAllStringIndex(text, -1) {
+	for _, at := range longWord().FindAllStringIndex(text, -1) {
 		if w := text[at[0]:at[1]]; w != strings.ToLower(w) && w != strings.ToUpper(w) && strings.ContainsAny(w, "0123456789") {
 			hide(at[0], at[1])
 		}
@@ -174,11 +175,11 @@ func (m *Mask) findValues(text string, hidden []bool) {
 }
 
 // taskError matches the error in a log line about a task or a container, as text or JSON. The first group is the part before it.
-var taskError = regexp.MustCompile(`(\b(?:task|container)(?:=|":).*?\berr(?:=|":)).+`)
+var taskError = lazy.Regexp(`(\b(?:task|container)(?:=|":).*?\berr(?:=|":)).+`)
 
 // WithoutTaskErrors returns a journal without the errors of tasks, which can quote any setting of a service.
 func WithoutTaskErrors(journal string) string {
-	return taskError.ReplaceAllString(journal, "${1}"+Masked)
+	return taskError().ReplaceAllString(journal, "${1}"+Masked)
 }
 
 // replaceHidden replaces each run of hidden bytes with Masked.

@@ -1,12 +1,13 @@
 package report
 
 import (
-	"regexp"
 	"slices"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // cutMark matches the text after the place at which a message was cut. A cut can damage a character.
-var cutMark = regexp.MustCompile(`^(?:[ ?\x{FFFD}]{0,8}…|$)`)
+var cutMark = lazy.Regexp(`^(?:[ ?\x{FFFD}]{0,8}…|$)`)
 
 // A valueSet finds values of at least minValue bytes in texts. A search takes logarithmic time, also if many values begin alike.
 type valueSet struct {
@@ -37,7 +38,7 @@ func (s *valueSet) match(text string) int {
 	for _, neighbour := range s.values[max(0, at-1):min(at+1, len(s.values))] {
 		shared = max(shared, commonLength(neighbour, text))
 	}
-	if cutMark.MatchString(text[shared:]) {
+	if cutMark().MatchString(text[shared:]) {
 		return shared
 	}
 	for text = text[:shared]; len(text) >= minValue; text = text[:commonLength(s.values[at-1], text)] {

@@ -13,7 +13,6 @@ import (
 	"maps"
 	"math"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -26,6 +25,7 @@ import (
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/identityspec"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/secretenv"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -101,10 +101,10 @@ func (f *findings) container(c *modelv1.ContainerSpec) {
 
 // hostPattern allows "_", because the names of many services contain it. The length is
 // checked after the placeholders are filled in.
-var hostPattern = regexp.MustCompile(`^[a-zA-Z0-9_]([a-zA-Z0-9_.-]*[a-zA-Z0-9_])?$`)
+var hostPattern = lazy.Regexp(`^[a-zA-Z0-9_]([a-zA-Z0-9_.-]*[a-zA-Z0-9_])?$`)
 
 // IsHostName reports whether text has the form of a host name or an alias. It does not check the length.
-func IsHostName(text string) bool { return hostPattern.MatchString(text) }
+func IsHostName(text string) bool { return hostPattern().MatchString(text) }
 
 // HasPlaceholders reports whether text contains placeholders that the agent fills in for each
 // task.

@@ -4,17 +4,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // serviceLabel matches a placeholder that uses the labels of the service.
-var serviceLabel = regexp.MustCompile(`\{\{[^}]*\.Labels\b`)
+var serviceLabel = lazy.Regexp(`\{\{[^}]*\.Labels\b`)
 
 // validateVolumePlaceholders returns the mistakes in the placeholders of volumes. one is a task of the service
 // and example its expanded template.
@@ -35,7 +35,7 @@ func validateVolumePlaceholders(one placeholder.Task, example *modelv1.TaskTempl
 			faults = append(faults, fmt.Errorf("mount at %s: the options of volume %s are different for each task, so its name must be, too: source=%s-{{.Task.Slot}}",
 				m.GetTarget(), m.GetSource(), m.GetSource()))
 		}
-		if volumespec.HasPassword(typed) && slices.ContainsFunc(slices.Collect(maps.Values(typed.GetVolumeOptions())), serviceLabel.MatchString) {
+		if volumespec.HasPassword(typed) && slices.ContainsFunc(slices.Collect(maps.Values(typed.GetVolumeOptions())), serviceLabel().MatchString) {
 			faults = append(faults, errors.New("mount at "+m.GetTarget()+": the options of a volume with a password cannot contain labels of the service, "+
 				"because a user who changes a label could send the password to another server"))
 		}

@@ -7,26 +7,26 @@
 package shell
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // maxPlain is the length of the longest plain name, as of a name in the DNS.
 const maxPlain = 253
 
-var plain = regexp.MustCompile(`^\w[\w.-]*$`)
+var plain = lazy.Regexp(`^\w[\w.-]*$`)
 
 // IsPlain reports whether a name is one word that means the same in a shell, in a URL and in a path, and is no option.
-func IsPlain(name string) bool { return len(name) <= maxPlain && plain.MatchString(name) }
+func IsPlain(name string) bool { return len(name) <= maxPlain && plain().MatchString(name) }
 
-var unquoted = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+var unquoted = lazy.Regexp(`^[\w@%+=:,./-]+$`)
 
 // Quote returns text as one word for a POSIX shell.
 func Quote(text string) string {
-	if unquoted.MatchString(text) {
+	if unquoted().MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"

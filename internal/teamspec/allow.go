@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -68,7 +69,7 @@ const hostName = `[a-z0-9-]+(\.[a-z0-9-]+)*`
 
 // quotable matches the entries that mean the same between single quotes in every shell. An admin copies them from the
 // refusals that the user of a team reports.
-var quotable = regexp.MustCompile(`^[\w @%+=:,./*()\[\]-]+$`)
+var quotable = lazy.Regexp(`^[\w @%+=:,./*()\[\]-]+$`)
 
 // ParseAllowance returns the normal form of "KIND=VALUE".
 func ParseAllowance(text string) (string, error) {
@@ -77,7 +78,7 @@ func ParseAllowance(text string) (string, error) {
 	if !known {
 		return "", fmt.Errorf("%.40q: want KIND=VALUE with one of the kinds %s", name, slices.Sorted(maps.Keys(allowKinds)))
 	}
-	if value = kind.normalize(value); !quotable.MatchString(value) || len(text) > maxEntryBytes {
+	if value = kind.normalize(value); !quotable().MatchString(value) || len(text) > maxEntryBytes {
 		return "", fmt.Errorf("%.80q: want %s", volumespec.HidePasswords(text), kind.form)
 	}
 	return name + "=" + value, nil

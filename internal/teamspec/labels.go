@@ -2,13 +2,12 @@ package teamspec
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,11 +20,9 @@ const freeTraefikLabels = "traefik.enable traefik.constraint-label traefik.docke
 
 // traefikSetting matches "KIND.SETTING" of the labels "traefik.http.KIND.NAME.SETTING" that a team may set. With others, Traefik
 // could read its files, call other addresses or request certificates for other hosts, so each needs AllowLabel.
-var traefikSetting = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^(routers\.(rule|service|middlewares|entrypoints|priority|tls|tls\.certresolver)` +
-		`|services\.loadbalancer\.(server\.(port|scheme)|passhostheader|sticky(\..+)?)` +
-		`|middlewares\.(basicauth\.(users|realm)|ratelimit\.(average|burst|period)|(addprefix|stripprefix|redirectscheme|redirectregex|headers|compress|ipallowlist)(\..+)?))$`)
-})
+var traefikSetting = lazy.Regexp(`^(routers\.(rule|service|middlewares|entrypoints|priority|tls|tls\.certresolver)` +
+	`|services\.loadbalancer\.(server\.(port|scheme)|passhostheader|sticky(\..+)?)` +
+	`|middlewares\.(basicauth\.(users|realm)|ratelimit\.(average|burst|period)|(addprefix|stripprefix|redirectscheme|redirectregex|headers|compress|ipallowlist)(\..+)?))$`)
 
 type labelled interface {
 	proto.Message
@@ -119,7 +116,7 @@ func (c *Check) ownsTraefikName(name string) bool {
 	return Owns(c.team, local) && !strings.ContainsAny(local, "@[]")
 }
 
-var middlewareName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\w-]+(@\w+)?$`) })
+var middlewareName = lazy.Regexp(`^[\w-]+(@\w+)?$`)
 
 func normalMiddleware(name string) string {
 	return strings.TrimSuffix(middlewareName().FindString(name), "@swarm")

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -124,7 +124,7 @@ func (c *Check) named(kind AllowKind, noun, value, free string) {
 
 // shown returns the text of a user for a message.
 func shown(text string) string {
-	if len(text) <= maxEntryBytes && quotable.MatchString(text) {
+	if len(text) <= maxEntryBytes && quotable().MatchString(text) {
 		return text
 	}
 	return fmt.Sprintf("%.100q", text)
@@ -279,11 +279,11 @@ func (c *Check) bindMount(m *modelv1.Mount) {
 	}
 }
 
-var leadingServiceName = regexp.MustCompile(`^\{\{ *\.Service\.Name *\}\}`)
+var leadingServiceName = lazy.Regexp(`^\{\{ *\.Service\.Name *\}\}`)
 
 // ownsVolume reports whether the team owns the volume for all values of the placeholders, some of which the team chooses.
 func (c *Check) ownsVolume(source string) bool {
-	name, _, varies := strings.Cut(leadingServiceName.ReplaceAllLiteralString(source, c.object), "{{")
+	name, _, varies := strings.Cut(leadingServiceName().ReplaceAllLiteralString(source, c.object), "{{")
 	if varies {
 		name += "?" // neither a separator nor a part of a stack's name
 	}

@@ -1,10 +1,10 @@
 package teamspec
 
 import (
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // maxRuleBytes limits the rule of a router. A longer one is refused.
@@ -80,7 +80,7 @@ func (p *ruleParser) operand() bool {
 // narrowingMatchers are the matchers that do not concern the host, in lower case.
 const narrowingMatchers = "path pathprefix pathregexp method header headers headerregexp headersregexp query queryregexp clientip"
 
-var plainHost = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^` + hostName + `$`) })
+var plainHost = lazy.Regexp(`^` + hostName + `$`)
 
 func (p *ruleParser) matcher() bool {
 	name, rest, _ := strings.Cut(p.rest, "(")

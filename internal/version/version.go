@@ -7,9 +7,10 @@ package version
 
 import (
 	_ "embed" // for VERSION
-	"regexp"
 	"runtime/debug"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 //go:embed VERSION
@@ -50,7 +51,7 @@ func ofBuild(base string, info *debug.BuildInfo) string {
 }
 
 // pseudoVersionEnd matches the time and the hash in the version that Go gives to a commit without a tag.
-var pseudoVersionEnd = regexp.MustCompile(`[0-9]{14}-[0-9a-f]{12}$`)
+var pseudoVersionEnd = lazy.Regexp(`[0-9]{14}-[0-9a-f]{12}$`)
 
 // commitOf returns "TIME-HASH", or "" if the build does not name its commit. A build in a clone names it in its settings,
 // "go install MODULE@COMMIT" only in the version of the module.
@@ -59,7 +60,7 @@ func commitOf(moduleVersion string, settings map[string]string) string {
 		digits := strings.NewReplacer("-", "", "T", "", ":", "", "Z", "") // Go records the time as RFC 3339, in UTC
 		return digits.Replace(settings["vcs.time"]) + "-" + hash[:12]
 	}
-	return pseudoVersionEnd.FindString(moduleVersion)
+	return pseudoVersionEnd().FindString(moduleVersion)
 }
 
 // FeatureLevel is the highest feature level that this binary supports (see

@@ -3,10 +3,9 @@ package volumespec
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
-	"sync"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -26,7 +25,7 @@ const (
 )
 
 // driverName is the form that CSI prescribes.
-var driverName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$`) })
+var driverName = lazy.Regexp(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$`)
 
 // ValidateCSIDriver returns an error if a CSI driver cannot have the name. A valid name is also a safe file name.
 func ValidateCSIDriver(name string) error {

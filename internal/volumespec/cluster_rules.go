@@ -3,15 +3,14 @@ package volumespec
 import (
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"unicode"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -26,8 +25,8 @@ const (
 
 var (
 	// csiWord is the form of the key of a secret, of a file system type, and of the value of a topology segment.
-	csiWord     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,128}$`) })
-	topologyKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([a-z0-9.-]{1,63}/)?[a-zA-Z0-9_.-]{1,63}$`) })
+	csiWord     = lazy.Regexp(`^[a-zA-Z0-9_.-]{1,128}$`)
+	topologyKey = lazy.Regexp(`^([a-z0-9.-]{1,63}/)?[a-zA-Z0-9_.-]{1,63}$`)
 )
 
 // ValidateCluster returns one ErrInvalidArgument with all faults of the settings of a cluster volume, or nil. It quotes no

@@ -1,15 +1,14 @@
 package volumespec
 
 import (
-	"regexp"
-
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-var backupID = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var backupID = lazy.Regexp(`^[0-9a-f]{64}$`)
 
 // IsBackupID reports whether text is the whole id of a backup.
-func IsBackupID(text string) bool { return backupID.MatchString(text) }
+func IsBackupID(text string) bool { return backupID().MatchString(text) }
 
 // ShortBackupID returns the id of a backup as restic prints it.
 func ShortBackupID(id string) string { return id[:min(len(id), 8)] }

@@ -2,12 +2,12 @@ package volumespec
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,11 +16,11 @@ const hiddenPassword = "(hidden)"
 
 // mountPassword matches an option with a secret for the file system: "password" and "pass" of SMB, and
 // "secret" of Ceph. As for the kernel's SMB client, two commas are one in the password.
-var mountPassword = regexp.MustCompile(`(?i)((?:^|[,="])\s*(?:pass|secret)[^=,]*=)(?:,,|[^,])*`)
+var mountPassword = lazy.Regexp(`(?i)((?:^|[,="])\s*(?:pass|secret)[^=,]*=)(?:,,|[^,])*`)
 
 // HidePasswords replaces the passwords in mount options such as "username=web,password=x".
 func HidePasswords(text string) string {
-	return mountPassword.ReplaceAllString(text, "${1}"+hiddenPassword)
+	return mountPassword().ReplaceAllString(text, "${1}"+hiddenPassword)
 }
 
 // HasPassword reports whether the options of a volume contain a password that is not hidden.

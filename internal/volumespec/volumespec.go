@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -67,7 +67,7 @@ const LocalDriver = "local"
 const maxVolumeName = 255
 
 // volumeName is Docker's pattern for the names of volumes.
-var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
+var volumeName = lazy.Regexp(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
 // ValidateName returns an error if a volume cannot have the name.
 func ValidateName(name string) error {
@@ -76,7 +76,7 @@ func ValidateName(name string) error {
 		return fmt.Errorf("volume %.60q: a path needs type=bind", name)
 	case len(name) > maxVolumeName:
 		return fmt.Errorf("volume %.60q…: the name has %d bytes, at most %d are allowed", name, len(name), maxVolumeName)
-	case !volumeName.MatchString(name):
+	case !volumeName().MatchString(name):
 		return fmt.Errorf("volume %.60q: want at least two letters, digits, _, . and -, with a letter or digit first", name)
 	}
 	return nil

@@ -2,12 +2,12 @@ package login
 
 import (
 	"crypto/x509"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,7 +21,7 @@ const (
 )
 
 // word matches a client id, its secret or a scope (RFC 6749, appendix A), without spaces.
-var word = regexp.MustCompile(`^[!-~]{1,255}$`)
+var word = lazy.Regexp(`^[!-~]{1,255}$`)
 
 // IsForJobs reports whether an issuer is a platform that gives tokens to jobs. Other issuers are for people.
 func IsForJobs(spec *modelv1.IssuerSpec) bool { return spec.GetClientId() == "" }
@@ -53,12 +53,12 @@ func CheckIssuer(f *faults.List, spec *modelv1.IssuerSpec) {
 		return
 	}
 	const wantWord = "want 1 to 255 ASCII characters without spaces"
-	f.Check(word.MatchString(spec.GetClientId()), "client id: "+wantWord)
+	f.Check(word().MatchString(spec.GetClientId()), "client id: "+wantWord)
 	f.Check(!strings.HasPrefix(spec.GetClientId(), "skep:"), "client id: skep: begins the audience of jobs, whose issuers have no client id")
-	f.Check(spec.GetClientSecret() == "" || word.MatchString(spec.GetClientSecret()), "client secret: "+wantWord)
+	f.Check(spec.GetClientSecret() == "" || word().MatchString(spec.GetClientSecret()), "client secret: "+wantWord)
 	f.Check(!spec.GetReusable(), "reusable tokens are for jobs, whose issuers have no client id")
 	f.Check(len(spec.GetScopes()) <= maxScopes, "%d scopes: at most %d", len(spec.GetScopes()), maxScopes)
 	for _, scope := range spec.GetScopes()[:min(len(spec.GetScopes()), maxScopes)] {
-		f.Check(word.MatchString(scope), "scope %.60q: "+wantWord, scope)
+		f.Check(word().MatchString(scope), "scope %.60q: "+wantWord, scope)
 	}
 }

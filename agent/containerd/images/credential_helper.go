@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
@@ -34,7 +34,7 @@ const (
 )
 
 // secretName matches the variables whose values are secrets, for example AWS_SECRET_ACCESS_KEY.
-var secretName = regexp.MustCompile(`(?i)SECRET|TOKEN|PASSWORD|KEY|PROXY`)
+var secretName = lazy.Regexp(`(?i)SECRET|TOKEN|PASSWORD|KEY|PROXY`)
 
 // nodeLogin returns the login that the credential helper of this node has for the registry of ref, and no login if there is no
 // helper. It asks the helper each time, because credentials can expire.
@@ -113,7 +113,7 @@ func helperMessage(out subprocess.Output, env []string) string {
 	printed := string(out.Stdout) + "\n" + string(out.Stderr) // line can have a part of a secret
 	secret := strings.Contains(strings.ToLower(printed), `"secret"`) || slices.ContainsFunc(env, func(variable string) bool {
 		name, value, _ := strings.Cut(variable, "=")
-		return secretName.MatchString(name) && value != "" && strings.Contains(printed, value)
+		return secretName().MatchString(name) && value != "" && strings.Contains(printed, value)
 	})
 	if secret {
 		return ""

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/hostsfile"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
 )
@@ -149,10 +149,10 @@ func hostOf(address string) string {
 }
 
 // query matches the query of a URL in a text.
-var query = regexp.MustCompile(`\?[^\s"=]*=[^\s"]*`)
+var query = lazy.Regexp(`\?[^\s"=]*=[^\s"]*`)
 
 // withoutQueries returns a text of another program without the queries of URLs, which can have signatures.
-func withoutQueries(text string) string { return query.ReplaceAllString(text, "") }
+func withoutQueries(text string) string { return query().ReplaceAllString(text, "") }
 
 // queriesRemoved is an error whose message has passed withoutQueries.
 type queriesRemoved struct{ error }

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -21,6 +20,8 @@ import (
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 const (
@@ -37,7 +38,7 @@ var withoutReferrersAPI = []int{http.StatusNotFound, http.StatusBadRequest, http
 var errTagIsImage = errors.New(`the registry returns the image in place of the list of its signatures; sign with cosign 2, or with "--new-bundle-format=false --use-signing-config=false"`)
 
 // nextLink matches the address of the next page in a header Link (RFC 8288).
-var nextLink = regexp.MustCompile(`(?i)<([^>]*)>[^<]*;\s*rel="?next\b`)
+var nextLink = lazy.Regexp(`(?i)<([^>]*)>[^<]*;\s*rel="?next\b`)
 
 // A referrerLister lists the manifests that refer to an image at one host. containerd's FetchReferrers reads only one page, and
 // returns an empty list after some failures.
@@ -116,7 +117,7 @@ func (l *referrerLister) page(ctx context.Context, address *url.URL) (_ []images
 	case json.Unmarshal(text, &list) != nil:
 		return nil, nil, fmt.Errorf("%s sends a malformed list of referrers", l.host.Host)
 	}
-	if link := nextLink.FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
+	if link := nextLink().FindStringSubmatch(strings.Join(resp.Header.Values("Link"), ",")); link != nil {
 		if next, err = address.Parse(link[1]); err != nil {
 			return list.Manifests, nil, fmt.Errorf("%s sends a malformed link to more referrers", l.host.Host)
 		}

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/shell"
 )
 
@@ -128,9 +128,9 @@ func isOfContainers(c *firewalld.Config, zone string) bool {
 
 var (
 	// hostOnly matches the rules for SSH, as fail2ban adds them, and those for ICMP. They are not meant for published ports.
-	hostOnly = regexp.MustCompile(`^(service name="ssh"|port port="(22|ssh)"|icmp-type|protocol value="(ipv6-)?icmp")`)
+	hostOnly = lazy.Regexp(`^(service name="ssh"|port port="(22|ssh)"|icmp-type|protocol value="(ipv6-)?icmp")`)
 	// simpleRule matches the rules that a direct rule can repeat: those for all ports, or for some ports with numbers.
-	simpleRule = regexp.MustCompile(`^(?:port port="([\d-]+)" protocol="(tcp|udp)" )?(?:log|nflog|audit|drop|reject)\b`)
+	simpleRule = lazy.Regexp(`^(?:port port="([\d-]+)" protocol="(tcp|udp)" )?(?:log|nflog|audit|drop|reject)\b`)
 	// linkLocal contains the addresses that no client has.
 	linkLocal = netip.MustParsePrefix("169.254.0.0/16")
 )
@@ -138,13 +138,13 @@ var (
 // refusesClients reports whether the operator may expect a rule to protect a published port.
 func refusesClients(r firewalld.RichRule) bool {
 	isForContainers := !r.NotSource && (linkLocal.Contains(r.Source.Addr()) || slices.Contains(containers.Sources, r.Source))
-	return r.Refuses() && !r.IsOwn() && !isForContainers && !hostOnly.MatchString(r.Rest)
+	return r.Refuses() && !r.IsOwn() && !isForContainers && !hostOnly().MatchString(r.Rest)
 }
 
 // bypassed returns the problem of a rule, which what names. It returns none if a direct rule refuses the same source.
 func bypassed(c *firewalld.Config, what string, r firewalld.RichRule) []Problem {
 	p := Problem{Kind: RuleDoesNotHold, Text: what + " of firewalld does not apply to published ports"}
-	simple := simpleRule.FindStringSubmatch(r.Rest)
+	simple := simpleRule().FindStringSubmatch(r.Rest)
 	if simple == nil || !r.Source.IsValid() {
 		p.Text += `; to limit a port to some clients, publish it with "from="`
 		return []Problem{p}

@@ -2,9 +2,10 @@ package firewalld
 
 import (
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // A RichRule is a rule in the language of firewalld.richlanguage(5).
@@ -27,16 +28,16 @@ type RichRule struct {
 
 // firewalld lists each rule with its parts in this order, and with all values in double quotes.
 var (
-	richRuleParts = regexp.MustCompile(`^rule(?: priority="(-?\d+)")?(?: family="(\w+)")?( source( NOT)? (\w+)="([^"]*)")? (.*)$`)
-	quotedValue   = regexp.MustCompile(`"[^"]*"`)
-	actionWord    = regexp.MustCompile(`(?:^| )(accept|reject|drop)(?: |$)`)
+	richRuleParts = lazy.Regexp(`^rule(?: priority="(-?\d+)")?(?: family="(\w+)")?( source( NOT)? (\w+)="([^"]*)")? (.*)$`)
+	quotedValue   = lazy.Regexp(`"[^"]*"`)
+	actionWord    = lazy.Regexp(`(?:^| )(accept|reject|drop)(?: |$)`)
 	// withoutCondition matches a Rest without its values that has no destination, no element, and no limit for its action.
-	withoutCondition = regexp.MustCompile(`^(?:(?:log|nflog|audit) (?:.* )?)?(?:drop|reject(?: type=)?)$`)
+	withoutCondition = lazy.Regexp(`^(?:(?:log|nflog|audit) (?:.* )?)?(?:drop|reject(?: type=)?)$`)
 )
 
 // ParseRichRule reads a rule as firewalld lists it. Any other text gives a rule without an action.
 func ParseRichRule(text string) (r RichRule) {
-	parts := richRuleParts.FindStringSubmatch(text)
+	parts := richRuleParts().FindStringSubmatch(text)
 	if parts == nil {
 		return r
 	}
@@ -49,7 +50,7 @@ func ParseRichRule(text string) (r RichRule) {
 		r.Source, _ = ParseSource(parts[6])
 		r.hasLength = strings.ContainsRune(parts[6], '/')
 	}
-	if action := actionWord.FindStringSubmatch(quotedValue.ReplaceAllString(r.Rest, "")); action != nil {
+	if action := actionWord().FindStringSubmatch(quotedValue().ReplaceAllString(r.Rest, "")); action != nil {
 		r.Action = action[1]
 	}
 	return r
@@ -69,5 +70,5 @@ func (r RichRule) Refuses() bool { return r.Action == "reject" || r.Action == "d
 
 // refusesAll reports whether the rule refuses each packet from its sources.
 func (r RichRule) refusesAll() bool {
-	return r.Refuses() && withoutCondition.MatchString(quotedValue.ReplaceAllString(r.Rest, ""))
+	return r.Refuses() && withoutCondition().MatchString(quotedValue().ReplaceAllString(r.Rest, ""))
 }

@@ -2,10 +2,11 @@ package composefile
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/template"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // The limits of a stack. Read refuses files that exceed one, because aliases, variables, ranges of ports and other
@@ -69,14 +70,14 @@ func (b *budget) counting(lookup template.Mapping) template.Mapping {
 }
 
 // withDefault matches the beginning of a variable with a default value, another value or an error text.
-var withDefault = regexp.MustCompile(`\$\{\w+:?[-+?]`)
+var withDefault = lazy.Regexp(`\$\{\w+:?[-+?]`)
 
 // addText counts a text whose variables are not replaced yet. compose-go reads the rest of a line again for each
 // match of withDefault, so that rest counts again.
 func (b *budget) addText(text string) {
 	b.bytes += len(text)
 	for line := range strings.Lines(text) {
-		for match := withDefault.FindStringIndex(line); match != nil && b.bytes <= maxTotalBytes; match = withDefault.FindStringIndex(line) {
+		for match := withDefault().FindStringIndex(line); match != nil && b.bytes <= maxTotalBytes; match = withDefault().FindStringIndex(line) {
 			line = line[match[1]:]
 			b.bytes += len(line)
 		}

@@ -137,7 +137,7 @@ func (f *File) Project(ctx context.Context) (project *types.Project, err error) 
 	}
 	fault := f.locate(err)
 	var paths [][]string
-	for _, m := range wrongValue.FindAllStringSubmatch(err.Error(), -1) {
+	for _, m := range wrongValue().FindAllStringSubmatch(err.Error(), -1) {
 		paths = append(paths, strings.Split(m[1], "."))
 	}
 	if len(paths) == 0 || !f.leaveOut(paths) {

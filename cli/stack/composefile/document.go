@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/textfile"
 )
 
@@ -55,23 +55,23 @@ func decode(file string, text []byte) (documents []document, err error) {
 }
 
 // position matches the beginning of an error about content, with the line.
-var position = regexp.MustCompile(`(?s)^.*?(?:line |at )(\d+)(?::\d+)?(?:-\d+:\d+)?: *(.*)$`)
+var position = lazy.Regexp(`(?s)^.*?(?:line |at )(\d+)(?::\d+)?(?:-\d+:\d+)?: *(.*)$`)
 
 // syntaxPosition matches an error of the YAML parser: what it was reading, the line where that began, the line of the
 // error, and the message.
-var syntaxPosition = regexp.MustCompile(`(?s)^yaml: (?:while (.*?) at ` + mark + `: )?(?:` + mark + `: )?(.*)$`)
+var syntaxPosition = lazy.Regexp(`(?s)^yaml: (?:while (.*?) at ` + mark + `: )?(?:` + mark + `: )?(.*)$`)
 
 // mark matches a position of the YAML parser.
 const mark = `(?:line (\d+)(?:, column \d+)?|<unknown position>)`
 
 // countsFromZero matches what the YAML parser was reading, or the message, in errors whose first line is 0. That one is
 // the unknown position.
-var countsFromZero = regexp.MustCompile(`^parsing a (block|flow|node)|^did not find expected <`)
+var countsFromZero = lazy.Regexp(`^parsing a (block|flow|node)|^did not find expected <`)
 
 // syntaxLine returns the line and the message of an error of the YAML parser. The line is 0 if the error has none. The
 // parser notices a bracket or quotation mark that is not closed long after the line with the mistake.
 func syntaxLine(err error) (line int, message string) {
-	m := syntaxPosition.FindStringSubmatch(err.Error())
+	m := syntaxPosition().FindStringSubmatch(err.Error())
 	if m == nil {
 		return 0, err.Error()
 	}
@@ -80,7 +80,7 @@ func syntaxLine(err error) (line int, message string) {
 		at = began
 	}
 	line, _ = strconv.Atoi(at)
-	if countsFromZero.MatchString(reading) || reading == "" && countsFromZero.MatchString(message) {
+	if countsFromZero().MatchString(reading) || reading == "" && countsFromZero().MatchString(message) {
 		line++
 	}
 	return line, message
@@ -104,7 +104,7 @@ var noBreakSpaceFault = textfile.NoBreakSpaceFault("YAML")
 func syntaxError(file string, text []byte, err error) error {
 	at, message := syntaxLine(err)
 	if at == 0 {
-		if m := position.FindStringSubmatch(message); m != nil {
+		if m := position().FindStringSubmatch(message); m != nil {
 			return fmt.Errorf("%s: line %s: %s", file, m[1], m[2])
 		}
 		return fmt.Errorf("%s: %s", file, message)
@@ -218,7 +218,7 @@ func (d document) fault(at Place, path []string, text string) error {
 }
 
 // portRange matches the end of an item with several ports, such as "8000-8002:80-82/tcp".
-var portRange = regexp.MustCompile(`(\d+)-(\d+)(?:/\w+)?$`)
+var portRange = lazy.Regexp(`(\d+)-(\d+)(?:/\w+)?$`)
 
 // portItem returns the index of the item with a port. In a project, each port of a range is an item of its own.
 func portItem(n *yaml.Node, index string) string {
@@ -231,7 +231,7 @@ func portItem(n *yaml.Node, index string) string {
 	}
 	for i, item := range n.Content {
 		count := 1
-		if m := portRange.FindStringSubmatch(item.Value); m != nil {
+		if m := portRange().FindStringSubmatch(item.Value); m != nil {
 			first, _ := strconv.Atoi(m[1])
 			last, _ := strconv.Atoi(m[2])
 			count = max(1, last-first+1)
@@ -292,15 +292,15 @@ func mappingChild(n *yaml.Node, key string, merges int) (value *yaml.Node, line 
 // wrongVariable one about an invalid variable in a file that a stack file includes. Both errors go on with the
 // value, which can be a secret.
 var (
-	wrongValue    = regexp.MustCompile(`(?m)^error while interpolating (\S+): failed to cast to expected type: (\S*)`)
-	wrongVariable = regexp.MustCompile(`(?m)^invalid interpolation format for (\S+)\.$`)
+	wrongValue    = lazy.Regexp(`(?m)^error while interpolating (\S+): failed to cast to expected type: (\S*)`)
+	wrongVariable = lazy.Regexp(`(?m)^invalid interpolation format for (\S+)\.$`)
 )
 
 // wrongForm matches an error of compose-go about a setting whose text it cannot parse, such as a size.
-var wrongForm = regexp.MustCompile(`(?m)^'(\S+)' (.+)$`)
+var wrongForm = lazy.Regexp(`(?m)^'(\S+)' (.+)$`)
 
 // parsedValue matches the part of an error of package strconv that quotes the value.
-var parsedValue = regexp.MustCompile(`parsing "(?:[^"\\]|\\.)*"`)
+var parsedValue = lazy.Regexp(`parsing "(?:[^"\\]|\\.)*"`)
 
 // dotted changes a path as "services[web].image" into one with dots.
 var dotted = strings.NewReplacer("[", ".", "]", "")
@@ -317,29 +317,29 @@ func wantedValue(word string) string {
 }
 
 // otherFile matches an error of compose-go about the syntax of a file that a stack file extends or includes.
-var otherFile = regexp.MustCompile(`(?s)failed to parse (.+?): (yaml: .*)`)
+var otherFile = lazy.Regexp(`(?s)failed to parse (.+?): (yaml: .*)`)
 
 // locate adds the place to an error of compose-go, which names only the path of a setting.
 func (f *File) locate(err error) error {
-	if m := otherFile.FindStringSubmatch(err.Error()); m != nil {
+	if m := otherFile().FindStringSubmatch(err.Error()); m != nil {
 		if text, unread := textfile.Read(m[1], maxBytes); unread == nil {
 			return syntaxError(m[1], text, errors.New(m[2]))
 		}
 	}
-	text := parsedValue.ReplaceAllString(err.Error(), "parsing the value")
+	text := parsedValue().ReplaceAllString(err.Error(), "parsing the value")
 	for _, file := range f.details.ConfigFiles {
 		text = strings.ReplaceAll(text, "validating "+file.Filename+": ", "")
 	}
 	var faults []error
-	for _, m := range wrongValue.FindAllStringSubmatch(text, -1) {
+	for _, m := range wrongValue().FindAllStringSubmatch(text, -1) {
 		path := strings.Split(m[1], ".")
 		at := f.At(path...)
 		faults = append(faults, f.documents[at.document].fault(at, path, fmt.Sprintf("want %s, also as the value of a variable", wantedValue(m[2]))))
 	}
-	for _, m := range wrongVariable.FindAllStringSubmatch(text, -1) {
+	for _, m := range wrongVariable().FindAllStringSubmatch(text, -1) {
 		faults = append(faults, fmt.Errorf("%s: %s: %s", f.At(strings.Split(m[1], ".")...), m[1], invalidVariable))
 	}
-	for _, m := range wrongForm.FindAllStringSubmatch(text, -1) {
+	for _, m := range wrongForm().FindAllStringSubmatch(text, -1) {
 		path := dotted.Replace(m[1])
 		faults = append(faults, fmt.Errorf("%s: %s: %s", f.At(strings.Split(path, ".")...), path, m[2]))
 	}
@@ -349,7 +349,7 @@ func (f *File) locate(err error) error {
 	if len(faults) > 0 {
 		return errors.Join(faults...)
 	}
-	if m := position.FindStringSubmatch(text); m != nil && len(f.details.ConfigFiles) == 1 {
+	if m := position().FindStringSubmatch(text); m != nil && len(f.details.ConfigFiles) == 1 {
 		return fmt.Errorf("%s: line %s: %s", f.documents[0].file, m[1], m[2])
 	}
 	for word := range strings.FieldsSeq(text) {

@@ -7,13 +7,13 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"regexp"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/textfile"
 )
 
@@ -55,14 +55,14 @@ func withVariables(outer template.Mapping, variables map[string]string) template
 }
 
 // envEntry matches the lines of one entry in a file .env, or any other line. A value in quotation marks can have several lines.
-var envEntry = regexp.MustCompile(`(?s)\A(?:[^=:#\n]*[=:][\t\v\f\r \x{85}\x{a0}]*(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'))*[^\n]*\n?`)
+var envEntry = lazy.Regexp(`(?s)\A(?:[^=:#\n]*[=:][\t\v\f\r \x{85}\x{a0}]*(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'))*[^\n]*\n?`)
 
 // parseVariables adds the variables of a file in the format of .env to a map. Their values can refer to those of outer. It
 // gives the parser one entry at a time, because the parser's errors do not name the line at which an entry begins.
 func (b *budget) parseVariables(path string, text []byte, variables map[string]string, outer template.Mapping) error {
 	lookup := dotenv.LookupFn(b.counting(withVariables(outer, variables)))
 	for at := (Place{File: path, Line: 1}); len(text) > 0; {
-		entry := envEntry.Find(text)
+		entry := envEntry().Find(text)
 		b.values++
 		b.addText(string(entry))
 		if err := b.checkAt(at); err != nil {
@@ -95,7 +95,7 @@ func envFault(err error) string {
 }
 
 // envVariable matches a variable as variable does, and the dollar signs that a file .env escapes with "\".
-var envVariable = regexp.MustCompile(`\\\$|` + variable.String())
+var envVariable = lazy.Regexp(`\\\$|` + variable().String())
 
 // unsetInEnvFile returns a warning for each variable that a value of a file .env refers to and that is not set.
 // It is often a part of a password.
@@ -105,7 +105,7 @@ func unsetInEnvFile(path string, text []byte, env types.Mapping) (warnings []str
 		if strings.HasPrefix(strings.TrimSpace(line), "#") || strings.HasPrefix(value, "'") {
 			continue
 		}
-		for _, m := range envVariable.FindAllStringSubmatch(value, -1) {
+		for _, m := range envVariable().FindAllStringSubmatch(value, -1) {
 			if _, set := env[m[1]+m[2]]; m[1]+m[2] != "" && !set {
 				warnings = append(warnings, fmt.Sprintf("%s: line %d: a $ refers to a variable that is not set, so it is replaced by an empty text; a dollar sign is written as $$", path, i+1))
 				break

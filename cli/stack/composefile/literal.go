@@ -3,10 +3,11 @@ package composefile
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // textMappings lists the settings whose values are texts for other programs, even if they look like numbers.
@@ -49,7 +50,7 @@ func isRetyped(n *yaml.Node) bool {
 }
 
 // anchor matches the anchor before a value. The position of the value is that of its anchor.
-var anchor = regexp.MustCompile(`^&\S+\s+`)
+var anchor = lazy.Regexp(`^&\S+\s+`)
 
 // keepLiterals puts the retyped values of a file into quotation marks, in its documents and in the returned text. All
 // lines keep their numbers. It omits a value of several lines, about which literalWarnings then warns.
@@ -64,7 +65,7 @@ func keepLiterals(text []byte, documents []document) (out []byte) {
 	at, copied := position{1, 1}, 0
 	for i, r := range string(text) {
 		if n := values[at]; n != nil {
-			if start := i + len(anchor.Find(text[i:])); start >= copied && bytes.HasPrefix(text[start:], []byte(n.Value)) {
+			if start := i + len(anchor().Find(text[i:])); start >= copied && bytes.HasPrefix(text[start:], []byte(n.Value)) {
 				out, copied = fmt.Appendf(out, "%s%q", text[copied:start], n.Value), start+len(n.Value)
 				n.Tag, n.Style = "!!str", yaml.DoubleQuotedStyle
 			}

@@ -2,15 +2,16 @@ package composefile
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // octalDigits matches a decimal number that is meant as an octal mode, such as 440 or 1777. Decimal numbers for common modes
 // have other digits: 0440 is 288.
-var octalDigits = regexp.MustCompile(`^1?[04-7]{3}$`)
+var octalDigits = lazy.Regexp(`^1?[04-7]{3}$`)
 
 // modeWarnings returns a warning for each mode of a secret, config or tmpfs without the leading 0 of an octal number. As in
 // Docker, the mode 440 is 0670.
@@ -18,7 +19,7 @@ func (f *File) modeWarnings() (warnings []string) {
 	for _, d := range f.documents {
 		check := func(path string, v *yaml.Node) {
 			mode, line := child(v, "mode", maxMerges)
-			if mode == nil || mode.ShortTag() != "!!int" || !octalDigits.MatchString(mode.Value) {
+			if mode == nil || mode.ShortTag() != "!!int" || !octalDigits().MatchString(mode.Value) {
 				return
 			}
 			n, _ := strconv.Atoi(mode.Value)

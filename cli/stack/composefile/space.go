@@ -4,17 +4,17 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/textfile"
 )
 
 // lostSeparator matches the beginning of a text that is meant as a key with its value, or as an item of a list.
-var lostSeparator = regexp.MustCompile(`^(?:[\w./-]+:|-)` + textfile.NoBreakSpace)
+var lostSeparator = lazy.Regexp(`^(?:[\w./-]+:|-)` + textfile.NoBreakSpace)
 
 // checkSpaces returns an error for each no-break space that gives valid files another meaning. YAML takes it for a letter.
 func (f *File) checkSpaces() error {
@@ -24,7 +24,7 @@ func (f *File) checkSpaces() error {
 		for i, item := range n.Content {
 			followsKey := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Line == item.Line
 			plain := item.Kind == yaml.ScalarNode && item.Style == 0
-			if plain && (strings.HasPrefix(item.Value, textfile.NoBreakSpace) || !followsKey && lostSeparator.MatchString(item.Value)) {
+			if plain && (strings.HasPrefix(item.Value, textfile.NoBreakSpace) || !followsKey && lostSeparator().MatchString(item.Value)) {
 				faults = append(faults, fmt.Errorf("%s: %s", Place{File: file, Line: item.Line}, noBreakSpaceFault))
 			}
 			visit(file, item)

@@ -3,17 +3,18 @@ package composefile
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/template"
 	"go.yaml.in/yaml/v4"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // variable matches a variable without a default value, and the escaped "$$".
-var variable = regexp.MustCompile(`\$(?:\$|([A-Za-z_][A-Za-z0-9_]*)|\{([A-Za-z_][A-Za-z0-9_]*)\})`)
+var variable = lazy.Regexp(`\$(?:\$|([A-Za-z_][A-Za-z0-9_]*)|\{([A-Za-z_][A-Za-z0-9_]*)\})`)
 
 // Warnings returns a warning for each variable that the files use without a default value and that is not set, for
 // each option of a volume that has no effect, and for each mode or other value that is probably another one than meant.
@@ -21,7 +22,7 @@ func (f *File) Warnings() (warnings []string) {
 	warnings = slices.Concat(f.envWarnings, f.volumeWarnings(), f.modeWarnings(), f.literalWarnings())
 	warned := make(map[string]bool)
 	f.visitValues(func(at Place, value string) {
-		for _, m := range variable.FindAllStringSubmatch(value, -1) {
+		for _, m := range variable().FindAllStringSubmatch(value, -1) {
 			name := m[1] + m[2]
 			if _, set := f.LookupEnv(name); name != "" && !set && !warned[name] {
 				warned[name] = true

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,19 +13,21 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/tree"
 	"go.yaml.in/yaml/v4"
+
+	"github.com/skep-project/skep/internal/lazy"
 )
 
 // volumeOptions lists the options in the short form of a volume, "data:/data:ro".
 var volumeOptions = append([]string{"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}, format.Propagations...)
 
 // oneLetterVolume matches the short form of a volume whose name has one letter. A path of Windows has a second path after it.
-var oneLetterVolume = regexp.MustCompile(`^[A-Za-z]:/[^:]*(:[^:/]+)?$`)
+var oneLetterVolume = lazy.Regexp(`^[A-Za-z]:/[^:]*(:[^:/]+)?$`)
 
 // withOneLetterVolumes keeps compose-go from taking the name of a volume for a drive of Windows. It gets the long form instead.
 func withOneLetterVolumes(o *loader.Options) {
 	casts := maps.Clone(o.Interpolate.TypeCastMapping)
 	casts[tree.NewPath("services", tree.PathMatchAll, "volumes", tree.PathMatchList)] = func(text string) (any, error) {
-		if !oneLetterVolume.MatchString(text) {
+		if !oneLetterVolume().MatchString(text) {
 			return text, nil
 		}
 		v, err := format.ParseVolume("_" + text)

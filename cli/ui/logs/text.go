@@ -1,8 +1,8 @@
 package logs
 
-import "regexp"
+import "github.com/skep-project/skep/internal/lazy"
 
-var errorWords = regexp.MustCompile(`(?i)\b(error|fatal|panic)\b`)
+var errorWords = lazy.Regexp(`(?i)\b(error|fatal|panic)\b`)
 
 // IsError reports whether a line contains one of the words error, fatal and panic.
-func (l Line) IsError() bool { return errorWords.MatchString(l.Text) }
+func (l Line) IsError() bool { return errorWords().MatchString(l.Text) }

@@ -6,10 +6,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -18,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -27,9 +26,9 @@ import (
 
 var (
 	// validName leaves room for the suffixes of jobs and secrets.
-	validName = regexp.MustCompile(`^[a-zA-Z0-9][\w-]{0,38}$`)
+	validName = lazy.Regexp(`^[a-zA-Z0-9][\w-]{0,38}$`)
 	// validKey accepts only what a shell passes unchanged to openssl, for a restore without Skep.
-	validKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[!-~]{32,512}$`) })
+	validKey = lazy.Regexp(`^[!-~]{32,512}$`)
 )
 
 // maxKeyFile limits the bytes that are read of a key file.
@@ -81,7 +80,7 @@ func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err erro
 	case c.String("repository") == "" || c.String("key-file") == "":
 		return password, iostreams.WithHint(iostreams.UsageError("%s: want both --repository and --key-file", iostreams.CommandPath(c.Command.HelpName)),
 			`they go together with --login; to change only the credentials, use "ctl secret rotate"`)
-	case !validName.MatchString(r.name):
+	case !validName().MatchString(r.name):
 		return password, iostreams.WithHint(iostreams.UsageError("name %.60q: want at most 39 letters, digits, _ and -", r.name), "choose one with --name")
 	}
 	r.location = strings.TrimRight(c.String("repository"), "/") + "/" + r.name

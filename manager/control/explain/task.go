@@ -3,7 +3,6 @@ package explain
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -430,7 +430,7 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 }
 
 // plainLabel matches labels that a shell passes on unchanged. A user chooses them, and an admin copies the command.
-var plainLabel = regexp.MustCompile(`^\w[\w./:@+-]*=[\w./:@+-]+$`)
+var plainLabel = lazy.Regexp(`^\w[\w./:@+-]*=[\w./:@+-]+$`)
 
 // labelCommand returns the command that adds the fewest labels with which a node gets the task, or "" if labels do not help.
 // If they help on several nodes, only the operator knows of which one they are true.
@@ -439,7 +439,7 @@ func (e *explainer) labelCommand(refusals []reconcile.Refusal) string {
 	node := ""
 	for _, r := range refusals {
 		switch {
-		case len(r.MissingLabels) == 0 || slices.ContainsFunc(r.MissingLabels, func(l string) bool { return !plainLabel.MatchString(l) }):
+		case len(r.MissingLabels) == 0 || slices.ContainsFunc(r.MissingLabels, func(l string) bool { return !plainLabel().MatchString(l) }):
 		case labels == nil || len(r.MissingLabels) < len(labels):
 			labels, node = r.MissingLabels, e.nodeRef(r.Node)
 		case slices.Equal(r.MissingLabels, labels):

@@ -1,10 +1,10 @@
 package netstate
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/store"
@@ -12,7 +12,7 @@ import (
 )
 
 // resolvable matches the host names that nodes receive. Placeholders can give any bytes, also those that a message cannot have.
-var resolvable = regexp.MustCompile(`^[a-zA-Z0-9_-]+(\.[a-zA-Z0-9_-]+)*$`)
+var resolvable = lazy.Regexp(`^[a-zA-Z0-9_-]+(\.[a-zA-Z0-9_-]+)*$`)
 
 // hostnameOf returns the name under which the containers of its networks find a task, or "".
 func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTemplate, node networkNode) string {
@@ -24,7 +24,7 @@ func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTempl
 		ID: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
 		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: node.hostname, NodeOS: node.system, NodeArchitecture: node.architecture,
 	})
-	if !resolvable.MatchString(name) {
+	if !resolvable().MatchString(name) {
 		return ""
 	}
 	return name

@@ -43,7 +43,7 @@ func memberships(t *modelv1.TaskTemplate, withheld *modelv1.WithheldNames) []*mo
 	for _, m := range all {
 		if teamspec.WithholdsIn(withheld, m) {
 			m.Aliases = slices.DeleteFunc(m.Aliases, func(alias string) bool { return teamspec.WithholdsAlias(withheld, alias) })
-		} else if teamspec.WithholdsHostname(withheld, t) && resolvable.MatchString(hostname) {
+		} else if teamspec.WithholdsHostname(withheld, t) && resolvable().MatchString(hostname) {
 			m.Aliases = append(m.Aliases, hostname)
 		}
 	}
