@@ -81,7 +81,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"VolumeSnapshot": {free: "method max_pause command"},
 	"Ulimit":         {free: "soft hard", checked: "name", check: with((*Check).ulimit)},
 	"DNSConfig":      {free: "search options", checked: "nameservers", check: with((*Check).nameServers)},
-	"HealthCheck":    {free: "test probe timeout retries start_period action", checked: "interval start_interval", check: with((*Check).health)},
+	"HealthCheck":    {free: "test probe timeout retries start_period action no_helper", checked: "interval start_interval", check: with((*Check).health)},
 	"HealthProbe":    {free: "port http_path allow_loopback"},
 	"Device":         {free: "target permissions", checked: "source", check: with((*Check).device)},
 	// The router of a node would hide the addresses of a chosen subnet from all containers.

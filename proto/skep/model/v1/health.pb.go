@@ -142,7 +142,9 @@ type HealthCheck struct {
 	// Replaces the command, also that of the image. With it, test is empty.
 	Probe *HealthProbe `protobuf:"bytes,7,opt,name=probe,proto3" json:"probe,omitempty"`
 	// What happens to a task whose container is unhealthy.
-	Action        HealthAction `protobuf:"varint,8,opt,name=action,proto3,enum=skep.model.v1.HealthAction" json:"action,omitempty"`
+	Action HealthAction `protobuf:"varint,8,opt,name=action,proto3,enum=skep.model.v1.HealthAction" json:"action,omitempty"`
+	// The runtime starts each run of the command, although the container defaults would keep a helper process in the container for that.
+	NoHelper      bool `protobuf:"varint,9,opt,name=no_helper,json=noHelper,proto3" json:"no_helper,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -231,6 +233,13 @@ func (x *HealthCheck) GetAction() HealthAction {
 		return x.Action
 	}
 	return HealthAction_HEALTH_ACTION_UNSPECIFIED
+}
+
+func (x *HealthCheck) GetNoHelper() bool {
+	if x != nil {
+		return x.NoHelper
+	}
+	return false
 }
 
 // Readiness tells whether a running task with HEALTH_ACTION_WITHDRAW passes its check.
@@ -375,7 +384,7 @@ var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xdc\x02\n" +
+	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x93\x03\n" +
 	"\vHealthCheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x18\n" +
@@ -384,7 +393,8 @@ const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
 	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x12S\n" +
 	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\x12J\n" +
-	"\x06action\x18\b \x01(\x0e2\x1b.skep.model.v1.HealthActionB\x15\xa8\xbb\x18\x06\xba\xbb\x18\rhealth-actionR\x06action\"m\n" +
+	"\x06action\x18\b \x01(\x0e2\x1b.skep.model.v1.HealthActionB\x15\xa8\xbb\x18\x06\xba\xbb\x18\rhealth-actionR\x06action\x125\n" +
+	"\tno_helper\x18\t \x01(\bB\x18\xa8\xbb\x18\x06\xba\xbb\x18\x10no-health-helperR\bnoHelper\"m\n" +
 	"\tReadiness\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1c\n" +
 	"\twithdrawn\x18\x02 \x01(\bR\twithdrawn\x12\x16\n" +
