@@ -3,7 +3,8 @@
 // A program that contains this package is also that process: when it runs as [Path], it starts
 // the container's command, forwards signals to it, removes ended processes whose parent has
 // ended before them, and exits as the command does. So the runtime mounts the daemon's own
-// program at Path. At [LauncherPath], the same program adds secret variables to a command.
+// program at Path. At [LauncherPath], the same program adds secret variables to a command, and at
+// [HelperPath] it runs the command of a health check.
 //
 // It runs before most other packages of the program are initialized, so that a container needs
 // about 2 MB of memory for it. Therefore this package imports only packages that the Go linker
@@ -29,6 +30,9 @@ func Arguments(argv []string) []string { return append([]string{Path, "--"}, arg
 func init() {
 	if len(os.Args) > 2 && os.Args[0] == Path && os.Args[1] == "--" {
 		os.Exit(run(os.Args[2:]))
+	}
+	if len(os.Args) == 1 && os.Args[0] == HelperPath {
+		os.Exit(serveChecks())
 	}
 	if Awaits(os.Args) {
 		os.Exit(awaitCommand())

@@ -30,14 +30,18 @@ const exitExecFailed = 255
 
 // Wrap returns the command line and the variables with which the launcher starts a command.
 func Wrap(argv, env []string) (launcherArgv, launcherEnv []string) {
+	return append([]string{LauncherPath, "--"}, argv...), wrapVariables(env)
+}
+
+// wrapVariables returns the variables with which this program starts, so that it can give env to a command.
+func wrapVariables(env []string) (wrapped []string) {
 	for _, v := range env {
 		if configuresGo(v) || strings.HasPrefix(v, hidden) {
 			v = hidden + v
 		}
-		launcherEnv = append(launcherEnv, v)
+		wrapped = append(wrapped, v)
 	}
-	// Fewer threads, which count for the limit of processes.
-	return append([]string{LauncherPath, "--"}, argv...), append(launcherEnv, "GOMAXPROCS=1")
+	return append(wrapped, "GOMAXPROCS=1") // fewer threads, which count for the limit of processes
 }
 
 // Unwrap reverses [Wrap]. It returns other settings unchanged, with false.
@@ -45,12 +49,17 @@ func Unwrap(launcherArgv, launcherEnv []string) (argv, env []string, wrapped boo
 	if len(launcherArgv) < 3 || launcherArgv[0] != LauncherPath {
 		return launcherArgv, launcherEnv, false
 	}
-	for _, v := range launcherEnv {
+	return launcherArgv[2:], unwrapVariables(launcherEnv), true
+}
+
+// unwrapVariables reverses wrapVariables.
+func unwrapVariables(wrapped []string) (env []string) {
+	for _, v := range wrapped {
 		if !configuresGo(v) {
 			env = append(env, strings.TrimPrefix(v, hidden))
 		}
 	}
-	return launcherArgv[2:], env, true
+	return env
 }
 
 // configuresGo reports whether the Go runtime reads a variable. It could make the launcher print or crash.
