@@ -46,8 +46,18 @@ func TestTheContainerDefaultsAreASetting(t *testing.T) {
 		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", tt.text), 0, "Swarm updated.\n")
 		check(t, clitest.Run(t, s, "info", "--format", "{{.Swarm.Cluster.ContainerDefaults}}"), 0, tt.want+"\n")
 	}
-	for _, text := range []string{"0", "3", "new"} {
-		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", text), 2, "", "want 1 to 2, or latest")
+	s.Cluster.FeatureLevel.Level = 5
+	check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", "3"), 1, "", "version 3 of the container defaults needs feature level 6")
+	for _, tt := range []struct {
+		level uint32
+		want  string
+	}{{5, "2\n"}, {6, "3\n"}} {
+		s.Cluster.FeatureLevel.Level = tt.level
+		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", "latest"), 0, "Swarm updated.\n")
+		check(t, clitest.Run(t, s, "info", "--format", "{{.Swarm.Cluster.ContainerDefaults}}"), 0, tt.want)
+	}
+	for _, text := range []string{"0", "4", "new"} {
+		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", text), 2, "", "want 1 to 3, or latest")
 	}
 }
 

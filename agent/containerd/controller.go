@@ -225,7 +225,8 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	}
 	spec = append(spec, withSnapshotReport(report), c.withPluginSocket())
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
-	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withLauncher(), c.withUserNamespace(ids, volumes, c.ownMounts(tmpl, mounts, files)))
+	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withLauncher(), c.withCheckHelper(tmpl, img))
+	spec = append(spec, c.withUserNamespace(ids, volumes, c.ownMounts(tmpl, mounts, files)))
 	snapshotter, err := c.snapshotter(ctx)
 	if err != nil {
 		return err

@@ -34,6 +34,8 @@ type defaultSet struct {
 	newPrivileges bool
 	// ownGroups gives "USER:" the groups of the user. Without it, the group is 0.
 	ownGroups bool
+	// checkHelper runs the command of a health check through a process that stays in the container, see wantsCheckHelper.
+	checkHelper bool
 	// capabilities are the capabilities of a container without cap_add and cap_drop on the
 	// host's network.
 	capabilities []string
@@ -79,6 +81,21 @@ var defaultSets = []defaultSet{
 		imageVolumes:    true,
 		newPrivileges:   true,
 		ownGroups:       true,
+		capabilities: []string{
+			"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL",
+			"CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID",
+			"CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
+		},
+	},
+	// "runc exec" costs many times as much CPU time as the command of a usual health check.
+	3: {
+		cgroupNamespace: true,
+		appArmor:        true,
+		imageHealth:     true,
+		imageVolumes:    true,
+		newPrivileges:   true,
+		ownGroups:       true,
+		checkHelper:     true,
 		capabilities: []string{
 			"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL",
 			"CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID",

@@ -115,6 +115,15 @@ func TestDefaults2DifferFromDefaults1(t *testing.T) {
 	}
 }
 
+func TestDefaults3AddOnlyTheHelperForChecks(t *testing.T) {
+	t.Parallel()
+	want := defaultSets[2]
+	want.checkHelper = true
+	if d := cmp.Diff(want, defaultSets[3], cmp.AllowUnexported(defaultSet{})); d != "" {
+		t.Errorf("want(-) got(+):\n%s", d)
+	}
+}
+
 func TestManagersAndClientsKnowWhatTheDefaultsDo(t *testing.T) {
 	t.Parallel()
 	if got := len(defaultSets) - 1; got != int(clusterspec.LatestDefaults) {

@@ -50,6 +50,9 @@ func withHealthCheck(tmpl *modelv1.TaskTemplate, img client.Image) client.NewCon
 // settings of the service it is that of the image, unless the service has older defaults.
 func healthCheck(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) (*modelv1.HealthCheck, error) {
 	service := tmpl.GetContainer().GetHealth()
+	if proto.Equal(service, &modelv1.HealthCheck{NoHelper: true}) { // that alone does not ask for a check
+		service = nil
+	}
 	defaults, err := defaultsNumbered(tmpl.GetDefaults())
 	if err != nil || service == nil && !defaults.imageHealth || slices.Equal(service.GetTest(), []string{containerspec.TestNone}) {
 		return nil, err

@@ -32,6 +32,8 @@ func TestContainerHasHealthCheckOfServiceAndImage(t *testing.T) {
 	}{
 		{"the check of the image", 1, nil, ofImage, 7 * time.Second},
 		{"a service of the released version", 0, nil, nil, 0},
+		{"such a service that only refuses the helper", 0, &modelv1.HealthCheck{NoHelper: true}, nil, 0},
+		{"a newer one that refuses the helper", 3, &modelv1.HealthCheck{NoHelper: true}, ofImage, 7 * time.Second},
 		{"no check", 1, &modelv1.HealthCheck{Test: []string{"NONE"}}, nil, 0},
 		{"another interval", 1, &modelv1.HealthCheck{Interval: int64(time.Second)}, ofImage, time.Second},
 		{"another command", 0, &modelv1.HealthCheck{Test: []string{"CMD", "true"}}, []string{"CMD", "true"}, 7 * time.Second},

@@ -64,7 +64,7 @@ func (c *controller) Exec(ctx context.Context, s exec.ProcessSpec) (exec.Process
 	if s.Detached {
 		p.ctx = context.WithoutCancel(ctx)
 	}
-	err = p.start(s, settings)
+	err = p.start(s.ID, func() error { return p.create(s, settings) })
 	close(p.started)
 	if err != nil {
 		return nil, c.processError(ctx, task, err)
@@ -132,22 +132,24 @@ type process struct {
 	process client.Process
 	started chan struct{} // closed when the process was started, or not
 	output  *outputActivity
+	// isHelper is true for the helper of health checks, whose children have sessions of their own.
+	isHelper bool
 }
 
-// start creates and starts the process.
-func (p *process) start(s exec.ProcessSpec, settings *specs.Process) error {
-	if err := p.endFormer(s.ID); err != nil {
-		return fmt.Errorf("end the former process %s: %w", s.ID, err)
+// start ends the former process with the ID, calls create, which sets p.process, and starts that process.
+func (p *process) start(id string, create func() error) error {
+	if err := p.endFormer(id); err != nil {
+		return fmt.Errorf("end the former process %s: %w", id, err)
 	}
-	if err := p.create(s, settings); err != nil {
+	if err := create(); err != nil {
 		return err
 	}
 	// After a cancelled start, the process could run without being known to containerd.
 	starting, stop := context.WithTimeout(context.WithoutCancel(p.ctx), p.startTimeout)
 	defer stop()
 	if err := p.process.Start(starting); err != nil {
-		p.killUnnoticed(s.ID)
-		_ = p.endFormer(s.ID) // if this fails, the next process with the same ID repeats it
+		p.killUnnoticed(id)
+		_ = p.endFormer(id) // if this fails, the next process with the same ID repeats it
 		return err
 	}
 	return nil
@@ -321,7 +323,14 @@ func (p *process) openFormerPipes(id string) (remove func()) {
 }
 
 // kill kills a process of the container with its descendants.
-func (p *process) kill(pid int) error { return killTree(int(p.task.Pid()), pid) }
+func (p *process) kill(pid int) error {
+	if p.isHelper {
+		if err := killChildren(int(p.task.Pid()), pid); err != nil {
+			return err
+		}
+	}
+	return killTree(int(p.task.Pid()), pid)
+}
 
 // Signal sends a signal to the process and its group, as a terminal does. runc makes each process the
 // leader of its own group.

@@ -41,6 +41,23 @@ func killTree(init, root int) error {
 	}
 }
 
+// killChildren calls killTree for each child of a process, and leaves the process itself running.
+func killChildren(init, parent int) error {
+	processes, err := readProcesses()
+	if err != nil {
+		return err
+	}
+	for pid, p := range processes {
+		if p.parent != parent {
+			continue
+		}
+		if err := killTree(init, pid); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // killIn kills a process if it belongs to the pid namespace.
 func killIn(namespace string, pid int) error {
 	p, err := detached.Open(pid) // first, because another process can get the pid later

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,6 +43,7 @@ func TestSnapshotsOfVolumes(t *testing.T) {
 		"a snapshot does not outlive a reboot":          (*snapshotHost).reboots,
 		"a full disk ends the task":                     (*snapshotHost).fillsDisk,
 		"a paused task runs, and its guard kills it":    (*snapshotHost).pauses,
+		"a check waits for the end of a pause":          (*snapshotHost).pausesChecks,
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := &snapshotHost{testHost: *th, volume: "shop_" + id.New().String(), pin: exec.Pin{ID: id.New()}, specs: map[id.ID]exec.Spec{}}
@@ -240,4 +242,23 @@ func (h *snapshotHost) pauses() {
 	}
 	h.must(<-started)
 	h.awaitFile("late")
+}
+
+func (h *snapshotHost) pausesChecks() {
+	_, job := h.task(shell("true"), byFreeze)
+	spec, _ := h.task(checked(shell(forever)), nil)
+	spec.Template.Container.Mounts = append(spec.Template.Container.Mounts, hostLibraries()...)
+	_, helper := h.startHelped(spec)
+	defer helper.Close()
+	h.check(helper, "true")
+	h.must(containerd.WhilePaused(h.ctx, job, h.volume, func() {
+		brief, stop := context.WithTimeout(h.ctx, 100*time.Millisecond)
+		defer stop()
+		if exit, err := helper.Run(brief, []string{"true"}, io.Discard); !errors.Is(err, context.DeadlineExceeded) {
+			h.t.Errorf("a check during the pause gives %+v, %v; want that it waits", exit, err)
+		}
+	}))
+	if got := h.check(helper, "false"); got != "1 " {
+		h.t.Errorf("the check after the pause gives %q, want its own exit from the same helper", got)
+	}
 }

@@ -49,8 +49,8 @@ type Runtime interface {
 	ProbeWrite(ctx context.Context) error
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
-	// Wait, Exec, Dial, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
-	// spec returns [taskstate.ErrRejected].
+	// Wait, Exec, StartCheckHelper, Dial, Health, SaveHealth, Shutdown, Remove and ContainerID.
+	// Prepare of such a spec returns [taskstate.ErrRejected].
 	Task(spec Spec) Controller
 }
 
@@ -75,6 +75,10 @@ type Controller interface {
 	// Exec starts an additional process in the container. The process runs until ctx ends at the
 	// latest (see Process.Wait). It returns [ErrGone] if the container does not run.
 	Exec(ctx context.Context, spec ProcessSpec) (Process, error)
+	// StartCheckHelper starts the helper that runs the command of the container's health check. The helper has the ID
+	// [CheckProcess], and runs until its Close; ctx only limits the start. StartCheckHelper returns [ErrNoHelper] if the
+	// container was created without a helper, and [ErrGone] if the container does not run.
+	StartCheckHelper(ctx context.Context) (CheckHelper, error)
 	// Dial connects to a TCP port at 127.0.0.1 in the container's network namespace, or else at ::1. It returns [ErrGone] if
 	// the container does not run, and [ErrNoConnection] if it does not accept the connection before ctx ends.
 	// Other errors say nothing about the container.

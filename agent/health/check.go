@@ -32,11 +32,11 @@ type result struct {
 // check runs the check's command or probe once. It returns an error if that says nothing about the
 // container, because the runtime does not answer or the container has ended. known is the best answer to the probe so far.
 // With mustBeReachable, an answer on loopback alone is a failure.
-func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, known modelv1.ProbeAnswer, mustBeReachable bool) (r result, err error) {
+func check(ctx context.Context, c exec.Controller, command *commandRunner, h *modelv1.HealthCheck, known modelv1.ProbeAnswer, mustBeReachable bool) (r result, err error) {
 	if h.GetProbe() != nil {
 		r, err = runProbe(ctx, c, h, known)
 	} else {
-		r, err = runCommand(ctx, c, h)
+		r, err = runCommand(ctx, c, command, h)
 	}
 	if mustBeReachable && r.answer == modelv1.ProbeAnswer_PROBE_ANSWER_LOOPBACK {
 		r = onlyLoopback(h)
@@ -47,12 +47,9 @@ func check(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck, known
 	return r, err
 }
 
-func runCommand(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) (result, error) {
+func runCommand(ctx context.Context, c exec.Controller, command *commandRunner, h *modelv1.HealthCheck) (result, error) {
 	limit := time.Duration(h.GetTimeout())
-	limited, stop := context.WithTimeout(ctx, limit)
-	defer stop()
-	output := exec.NewOutput(maxReason)
-	exit, err := execute(limited, c, exec.ProcessSpec{ID: "health", Args: h.GetTest()[1:], Stdout: output, Stderr: output})
+	exit, output, err := command.run(ctx, c, h.GetTest()[1:], limit)
 	switch {
 	case err == nil && exit.Code == 0:
 		return result{success: true}, nil
@@ -67,14 +64,6 @@ func runCommand(ctx context.Context, c exec.Controller, h *modelv1.HealthCheck) 
 	default:
 		return failure(err.Error()), nil
 	}
-}
-
-func execute(ctx context.Context, c exec.Controller, s exec.ProcessSpec) (exec.Exit, error) {
-	p, err := c.Exec(ctx, s)
-	if err != nil {
-		return exec.Exit{}, err
-	}
-	return p.Wait()
 }
 
 // pausesOf returns the pauses of a container, or an error if the runtime does not answer.

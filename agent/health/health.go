@@ -11,6 +11,8 @@
 // If the action of the check is to withdraw, a container never becomes unhealthy. It is withdrawn instead, and is checked at the start
 // interval until it returns.
 //
+// A command runs through the container's [exec.CheckHelper] if there is one. A fault of the helper is never a result of the check.
+//
 // A probe asks loopback, or the container's address if loopback refuses. The state records whether the port is open at the address.
 //
 // Invariant: if the runtime does not answer, the container keeps its state. No failure counts during a pause.
@@ -73,7 +75,8 @@ func run(ctx context.Context, c exec.Controller, cfg Config, done func(exec.Heal
 		return ErrNoCheck
 	}
 	m := newMonitor(found)
-	m.mustBeReachable = cfg.MustBeReachable
+	m.mustBeReachable, m.command.log = cfg.MustBeReachable, cfg.Log
+	defer m.command.closeHelper()
 	for pause := m.firstPause(); m.state.Unhealthy == ""; pause = m.pause() {
 		if cfg.OnAnswer != nil {
 			cfg.OnAnswer(m.state.Answer)
@@ -121,8 +124,9 @@ type monitor struct {
 	countsFrom time.Time
 	state      exec.HealthState
 	// paused is the time by which pauses have postponed countsFrom.
-	paused time.Duration
-	damper damper
+	paused  time.Duration
+	damper  damper
+	command commandRunner
 }
 
 func newMonitor(h exec.Health) *monitor {
@@ -159,7 +163,7 @@ func (m *monitor) firstPause() time.Duration {
 // checkOnce checks the container and stores its state if that changes.
 func (m *monitor) checkOnce(ctx context.Context, c exec.Controller) error {
 	before, began := m.state, time.Now()
-	r, err := check(ctx, c, m.check, m.state.Answer, m.mustBeReachable && !m.state.Healthy)
+	r, err := check(ctx, c, &m.command, m.check, m.state.Answer, m.mustBeReachable && !m.state.Healthy)
 	if err != nil || ctx.Err() != nil {
 		return ignoreGone(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -119,7 +120,7 @@ var settings = []setting{
 	{"data-path-port", "send the packets of networks between hosts to the UDP port `NUMBER`, from 1024 to 49151 (0: the default)", "51820, or 4789 without encryption", setDataPathPort},
 	{"data-path-mtu", "limit the packets of networks between hosts to `BYTES`, at least 1280, if the path between them loses larger ones (0: the MTU of the hosts)", "0", setDataPathMTU},
 	{"default-network", "isolated or host: the network of new services without --network; isolated reaches the outside, but no other container", "isolated", setDefaultNetwork},
-	{"container-defaults", "give new services this `VERSION` of the defaults of containers: with 2, the latest, programs such as sudo gain privileges, as in Docker; with 1 they do not", "latest", setContainerDefaults},
+	{"container-defaults", "give new services this `VERSION` of the defaults of containers: from 2 on, programs such as sudo gain privileges, as in Docker; with 3, the latest, a helper process starts the commands of health checks", "latest", setContainerDefaults},
 	{"default-userns", "give new services the user namespace `MODE`, host or private; with private, the root of a container is an unprivileged user on its node", "host", func(s *modelv1.ClusterSpec, text string) error {
 		s.DefaultUserns = containerspec.UsernsModes[text]
 		return want(s.GetDefaultUserns() != modelv1.Userns_USERNS_UNSPECIFIED, "host or private")
@@ -142,15 +143,23 @@ var settings = []setting{
 	}},
 }
 
-// setContainerDefaults parses --container-defaults.
+// setContainerDefaults parses --container-defaults. It leaves "latest" open, because that depends on the swarm: the daemon
+// chooses the version for a new swarm, and chooseLatestDefaults for an update.
 func setContainerDefaults(s *modelv1.ClusterSpec, text string) error {
 	if text == "latest" {
-		s.ContainerDefaults = clusterspec.LatestDefaults
+		s.ContainerDefaults = 0
 		return nil
 	}
 	n, err := strconv.ParseUint(text, 10, 32)
 	s.ContainerDefaults = uint32(n)
 	return want(err == nil && n >= 1 && s.GetContainerDefaults() <= clusterspec.LatestDefaults, fmt.Sprintf("1 to %d, or latest", clusterspec.LatestDefaults))
+}
+
+// chooseLatestDefaults applies "--container-defaults latest" to the settings of a swarm at a feature level.
+func chooseLatestDefaults(c *cli.Context, s *modelv1.ClusterSpec, level uint32) {
+	if c.String("container-defaults") == "latest" {
+		s.ContainerDefaults = featurelevel.LatestDefaults(level)
+	}
 }
 
 // duration parses a duration of at least low. high is the maximum, or 0 for none.

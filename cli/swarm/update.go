@@ -95,6 +95,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		if _, err := setUpdated(c, req.GetSpec()); err != nil {
 			return err
 		}
+		chooseLatestDefaults(c, req.GetSpec(), resp.GetFeatureLevel().GetLevel())
 		if req.External, err = readExternal(c.StringSlice("external-ca")); err != nil {
 			return err
 		}

@@ -98,7 +98,7 @@ func DefaultNetwork(s *modelv1.ClusterSpec) string {
 
 // LatestDefaults is the newest version of the defaults of containers (see defaultSets in agent/containerd). A new swarm
 // begins with it.
-const LatestDefaults uint32 = 2
+const LatestDefaults uint32 = 3
 
 // ContainerDefaults returns the version of the defaults that new services get from feature level 2.
 func ContainerDefaults(s *modelv1.ClusterSpec) uint32 { return max(1, s.GetContainerDefaults()) }

@@ -50,6 +50,7 @@ func TestATemplateNeedsTheLevelOfItsNewestField(t *testing.T) {
 		{&modelv1.TaskTemplate{Defaults: 1}, Second},
 		{&modelv1.TaskTemplate{Defaults: 1, Container: &modelv1.ContainerSpec{NoNewPrivileges: true}}, Second},
 		{&modelv1.TaskTemplate{Defaults: 2}, Third},
+		{&modelv1.TaskTemplate{Defaults: 3}, Sixth},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Command: []string{""}}}, Fourth},
 		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Hosts: []string{"192.0.2.1 host-gateway", "host-gateway:192.0.2.1", ""}}}, First},
 		{&modelv1.TaskTemplate{Defaults: 2, Container: &modelv1.ContainerSpec{Hosts: []string{"host-gateway gw"}}}, Fourth},

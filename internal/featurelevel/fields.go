@@ -87,8 +87,11 @@ func (s *search) message(m protoreflect.Message, prefix string) {
 			s.value(f, list.Get(i), prefix)
 		}
 	}
-	if t, ok := m.Interface().(*modelv1.TaskTemplate); ok {
-		s.needs = append(s.needs, valueNeeds(t)...)
+	switch m := m.Interface().(type) {
+	case *modelv1.TaskTemplate:
+		s.needs = append(s.needs, valueNeeds(m)...)
+	case *modelv1.ClusterSpec:
+		s.needs = append(s.needs, settingNeeds(m)...)
 	}
 }
 

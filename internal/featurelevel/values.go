@@ -26,10 +26,30 @@ func valueNeeds(t *modelv1.TaskTemplate) (needs []Need) {
 	add(c.GetImage() == clusterspec.BackupImage, Fifth, "a backup of a volume")
 	add(secretenv.Any(c.GetEnv()), Fifth, "a secret in a variable")
 	add(slices.ContainsFunc(texts, hasCondition), Fourth, "a placeholder with if or with")
+	add(t.GetDefaults() > 2, Sixth, thirdDefaults)
 	add(t.GetDefaults() > 1, Third, "version 2 of the container defaults")
 	add(slices.ContainsFunc(c.GetCapAdd(), isAll), Second, "adding all capabilities")
 	add(slices.ContainsFunc(texts, platform().MatchString), Second, "a placeholder for the platform")
 	return needs
+}
+
+const thirdDefaults = "version 3 of the container defaults"
+
+// settingNeeds is valueNeeds for the settings of a swarm.
+func settingNeeds(s *modelv1.ClusterSpec) []Need {
+	if s.GetContainerDefaults() > 2 {
+		return []Need{{Level: Sixth, Title: thirdDefaults}}
+	}
+	return nil
+}
+
+// LatestDefaults returns the newest version of the container defaults that a swarm at a level can choose. A swarm can choose
+// only from the third level on.
+func LatestDefaults(level uint32) uint32 {
+	if level < Sixth {
+		return 2
+	}
+	return clusterspec.LatestDefaults
 }
 
 // statesTheDefault reports whether a value of a field only asks for what every version does without the field. For a list, v

@@ -27,6 +27,10 @@ var defaultsChanges = [][]string{
 			"and so does the next deployment of a stack file with that security_opt",
 		`a user with an empty group, such as "app:", has its own groups instead of group 0`,
 	},
+	3: {
+		"a helper process, /.skep-hc, stays in containers whose health check is a command, and starts that command with far less CPU time; " +
+			"--no-health-helper prevents it",
+	},
 }
 
 // swarmDefaults returns the version of the defaults that the swarm gives to new services.
@@ -39,12 +43,12 @@ func swarmDefaults(snap *store.Snapshot) uint32 {
 
 // defaultsWarnings returns a warning for an update that asks for the latest defaults, if the swarm withholds them.
 func defaultsWarnings(tx *store.Tx, svc *modelv1.Service) []string {
-	has := defaultsOf(tx, svc)
-	if tx.FeatureLevel() < featurelevel.Third || has == clusterspec.LatestDefaults {
+	has, latest := defaultsOf(tx, svc), featurelevel.LatestDefaults(tx.FeatureLevel())
+	if tx.FeatureLevel() < featurelevel.Third || has >= latest {
 		return nil
 	}
 	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,
-		svc.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
+		svc.GetSpec().GetName(), has, latest)}
 }
 
 // omitNoNewPrivileges keeps that setting from being added below the feature level that stores it. There, no container

@@ -68,7 +68,7 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 	w.raiseTo(featurelevel.Second)
 	w.WantRefusal(w.setContainerDefaults(2), errdefs.IsFailedPrecondition, "container defaults needs feature level 3", rpc.FeatureLevelHint)
 	w.raiseTo(featurelevel.Third)
-	w.WantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 3: at most 2", "")
+	w.WantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 4: at most 3", "")
 
 	create("before")
 	if got := w.askForLatestDefaults("before").GetWarnings(); len(got) != 1 || !strings.Contains(got[0], "ctl swarm update --container-defaults latest") {
@@ -90,6 +90,42 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 	w.askForLatestDefaults("after")
 	want("strict", 1, featurelevel.Second)
 	want("after", 2, featurelevel.Third)
+}
+
+func TestAServiceGetsTheHelperForChecksOnlyAtLevelSixAndOnRequest(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.raiseTo(featurelevel.Fifth)
+	if err := w.setContainerDefaults(2); err != nil {
+		t.Fatal(err)
+	}
+	w.Create(web())
+	want := func(defaults, level uint32) {
+		t.Helper()
+		svc := w.snapshot().ServiceByName("web")
+		if r := w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
+			t.Errorf("got defaults %d for agents of level %d, want %d and %d", r.GetTemplate().GetDefaults(), r.GetFeatureLevel(), defaults, level)
+		}
+	}
+	w.WantRefusal(w.setContainerDefaults(3), errdefs.IsFailedPrecondition, "version 3 of the container defaults needs feature level 6", rpc.FeatureLevelHint)
+	if got := w.askForLatestDefaults("web").GetWarnings(); len(got) > 0 {
+		t.Errorf("warnings %q, want none about a version that the swarm cannot have", got)
+	}
+	w.raiseTo(featurelevel.Sixth)
+	if got := w.askForLatestDefaults("web").GetWarnings(); len(got) != 1 || !strings.Contains(got[0], "makes version 3 available") {
+		t.Errorf("warnings %q, want one about version 3", got)
+	}
+	if err := w.setContainerDefaults(3); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Hostname = "shop" }); err != nil {
+		t.Fatal(err)
+	}
+	want(2, featurelevel.Third)
+	if got := w.askForLatestDefaults("web").GetDefaultsChanged(); len(got) != 1 || !strings.Contains(got[0], "--no-health-helper") {
+		t.Errorf("the changes are %q, want only the helper", got)
+	}
+	want(3, featurelevel.Sixth)
 }
 
 func TestNoNewPrivilegesIsStoredFromLevelThree(t *testing.T) {

@@ -38,3 +38,8 @@ func (c *controller) SaveHealth(_ context.Context, s exec.HealthState) error {
 	found.health = s
 	return nil
 }
+
+// StartCheckHelper never has a helper, so the fake runtime runs each check with Exec.
+func (c *controller) StartCheckHelper(context.Context) (exec.CheckHelper, error) {
+	return nil, exec.ErrNoHelper
+}

@@ -76,6 +76,9 @@ func startsHealthy(s *swarm) {
 func restart(s *swarm) {
 	const process = `cat /run/skep/containerd/state/io.containerd.runtime.v2.task/skep/*/init.pid`
 	task, pid := s.task(), s.Must("w1", process)
+	const helper = "pgrep -fx /.skep-hc"
+	s.Until("w1", "pgrep -cfx /.skep-hc", "1")
+	former := strings.TrimSpace(s.Must("w1", helper))
 	w1 := s.Hosts["w1"]
 	if err := w1.KillDaemon(s.Ctx); err != nil {
 		s.Fatal(err)
@@ -85,6 +88,7 @@ func restart(s *swarm) {
 		s.Fatal(err)
 	}
 	s.Until("w1", "ctl info", "Swarm: active")
+	s.Until("w1", `now=$(`+helper+`); [ "$now" -ne `+former+` ] && echo only a new helper`, "only a new helper")
 	s.Must("m1", connect, "hello")
 	s.Must("m1", current, "Running")
 	if got, its := s.task(), s.Must("w1", process); got != task || its != pid {
