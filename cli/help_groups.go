@@ -37,7 +37,7 @@ var serviceFlagGroups = []man.Group{
 	{Title: "Options for the image registry", Names: []string{"with-registry-auth", "registry-auth-rm", "no-resolve-image"}},
 	{Title: "Options for health checks", Names: []string{
 		"health-cmd", "health-http", "health-tcp", "health-interval", "health-timeout", "health-retries", "health-start-period",
-		"health-start-interval", "health-action", "health-allow-loopback", "no-healthcheck",
+		"health-start-interval", "health-action", "health-allow-loopback", "no-health-helper", "no-healthcheck",
 	}},
 	{Title: "Options for restarts", Names: []string{"restart-condition", "restart-delay", "restart-max-delay", "restart-max-attempts", "restart-window"}},
 	{Title: "Options for rolling updates", Names: []string{

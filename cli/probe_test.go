@@ -115,3 +115,31 @@ func TestTheHealthActionNeedsLevelSixAndStaysUntilItIsChanged(t *testing.T) {
 	}
 	check(t, service("update --health-action ignore app"), 2, "", "want restart or withdraw")
 }
+
+func TestAServiceStaysWithoutTheHealthHelperUntilThatIsChanged(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	raiseToLevelFour(s)
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
+	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
+	const create = "create -d --no-resolve-image --name app --no-health-helper alpine"
+	check(t, service(create), 1, "", "--no-health-helper needs feature level 6")
+	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
+	for _, tt := range []struct{ line, want string }{
+		{create, "true []"},
+		{"update -d --health-cmd up app", "true [CMD-SHELL up]"},
+		{"update -d --no-health-helper=false app", "false [CMD-SHELL up]"},
+		{"update -d --no-healthcheck app", "false [NONE]"},
+		{"update -d --no-health-helper app", "true [NONE]"}, // it does not turn the check on
+		{"update -d --health-cmd up app", "true [CMD-SHELL up]"},
+		{"update -d --no-healthcheck app", "true [NONE]"},
+	} {
+		if r := service(tt.line); r.Code != 0 {
+			t.Fatalf("%s: %s", tt.line, r.Err)
+		}
+		got := clitest.Run(t, s, "service", "inspect", "--format", "{{with .Spec.TaskTemplate.ContainerSpec.Healthcheck}}{{.NoHelper}} {{.Test}}{{end}}", "app")
+		if got.Out != tt.want+"\n" {
+			t.Errorf("%s: got %q, %q; want %q", tt.line, got.Out, got.Err, tt.want)
+		}
+	}
+}

@@ -81,6 +81,7 @@ var flagsOfField = map[string][]string{
 	"ContainerSpec.health":         {"health-*", "no-healthcheck"},
 	"ContainerSpec.init":           {"init"},
 	"HealthCheck.action":           {"health-action"},
+	"HealthCheck.no_helper":        {"no-health-helper"},
 	"HealthCheck.probe":            {"health-http", "health-tcp"},
 	"HealthProbe.allow_loopback":   {"health-allow-loopback"},
 	"Limits.swap_bytes":            {"memory-swap"},

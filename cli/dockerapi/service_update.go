@@ -31,6 +31,7 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
 	keepProbe(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
 	keepHealthAction(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
+	keepNoHelper(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer().GetHealth())
 	servicespec.KeepMaxDelay(req.GetSpec(), v.GetService().GetSpec())
 	if !proto.Equal(req.GetTemplate().GetContainer(), v.GetTemplate().GetContainer()) {
 		servicespec.KeepSnapshots(req.GetTemplate(), v.GetTemplate())
@@ -63,6 +64,14 @@ func keepHealthAction(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck
 	merged.Health.Action = stored.GetAction()
 	if slices.Equal(merged.GetHealth().GetTest(), []string{containerspec.TestNone}) {
 		merged.Health.Action = modelv1.HealthAction_HEALTH_ACTION_UNSPECIFIED
+	}
+}
+
+// keepNoHelper keeps that stored setting, which clients do not see. The image can have a check even if the update has none.
+func keepNoHelper(merged *modelv1.ContainerSpec, stored *modelv1.HealthCheck) {
+	if merged != nil && stored.GetNoHelper() {
+		merged.Health = cmp.Or(merged.GetHealth(), &modelv1.HealthCheck{})
+		merged.Health.NoHelper = true
 	}
 }
 

@@ -28,6 +28,19 @@ func TestAnUpdateKeepsTheHealthActionUnlessItTurnsTheCheckOff(t *testing.T) {
 	}
 }
 
+func TestAnUpdateKeepsAServiceWithoutTheHelperForChecks(t *testing.T) {
+	t.Parallel()
+	v := serviceWithProbe()
+	v.Template.Container.Health = &modelv1.HealthCheck{Test: []string{"CMD", "up"}, NoHelper: true}
+	for _, check := range []*container.HealthConfig{nil, {Retries: 7}, {Test: []string{"CMD", "other"}}} {
+		sent := storedSpec(v, v.GetTemplate(), false)
+		sent.TaskTemplate.ContainerSpec.Image, sent.TaskTemplate.ContainerSpec.Healthcheck = "web:2", check
+		if got := updateWith(t, v, sent).GetTemplate().GetContainer().GetHealth(); !got.GetNoHelper() {
+			t.Errorf("%+v: got %v, want no_helper", check, got)
+		}
+	}
+}
+
 func TestProxiesSeeAWithdrawnTaskAsStartingAndItsContainerAsUnhealthy(t *testing.T) {
 	t.Parallel()
 	task := &modelv1.Task{Status: &modelv1.TaskStatus{State: taskstate.Running, Readiness: &modelv1.Readiness{Sequence: 1, Withdrawn: true}}}

@@ -18,6 +18,7 @@ type healthcheck struct {
 	StartInterval time.Duration `json:",omitempty"`
 	Retries       uint32        `json:",omitempty"`
 	Action        string        `json:",omitempty"`
+	NoHelper      bool          `json:",omitempty"`
 }
 
 type healthProbe struct {
@@ -33,7 +34,7 @@ func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 	out := &healthcheck{
 		Test: h.GetTest(), Interval: time.Duration(h.GetInterval()), Timeout: time.Duration(h.GetTimeout()),
 		StartPeriod: time.Duration(h.GetStartPeriod()), StartInterval: time.Duration(h.GetStartInterval()), Retries: h.GetRetries(),
-		Action: healthAction(h),
+		Action: healthAction(h), NoHelper: h.GetNoHelper(),
 	}
 	if p := h.GetProbe(); p != nil {
 		out.Probe = &healthProbe{Port: p.GetPort(), HTTPPath: p.GetHttpPath(), AllowLoopback: p.GetAllowLoopback()}
@@ -63,5 +64,8 @@ func prettyHealth(d *formatter.Details, h *modelv1.HealthCheck) {
 	}
 	if h.GetProbe().GetAllowLoopback() {
 		d.Field("AllowLoopback", "true")
+	}
+	if h.GetNoHelper() {
+		d.Field("NoHelper", "true")
 	}
 }

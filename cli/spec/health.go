@@ -23,6 +23,7 @@ func healthFlags() []cli.Flag {
 		text("health-retries", "restart or withdraw the task after `NUMBER` failed health checks in a row (default: 3)"),
 		text("health-start-period", "do not count failed health checks for `TIME` after the start"),
 		text("health-start-interval", "check the health every `TIME` until the container is healthy (default: 5s)"),
+		&cli.BoolFlag{Name: "no-health-helper", Usage: "start the command of each health check through the container runtime, which costs more CPU time, instead of keeping a helper process in the container"},
 		&cli.BoolFlag{Name: "no-healthcheck", Usage: "do not check the health, even if the image has a health check"},
 	}
 }
@@ -33,10 +34,26 @@ var healthValues = []string{
 	"health-start-period", "health-start-interval", "health-action",
 }
 
-// health returns the health check after the flags have changed h, which may be nil. As in Docker,
-// a value turns the check on again after --no-healthcheck, and an empty command or probe means that of the
-// image.
+// health returns the health check after the flags have changed h, which may be nil. --no-health-helper is independent of the
+// other flags: it does not turn a check on, and it stays while the check is off.
 func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
+	noHelper := h.GetNoHelper()
+	set(p, &noHelper, "no-health-helper", p.f.Bool)
+	checked := p.healthCheck(h)
+	if checked.GetNoHelper() == noHelper {
+		return checked
+	}
+	next := &modelv1.HealthCheck{}
+	proto.Merge(next, checked)
+	if next.NoHelper = noHelper; proto.Size(next) == 0 {
+		return nil
+	}
+	return next
+}
+
+// healthCheck applies the other flags. As in Docker, a value turns the check on again after --no-healthcheck, and an empty
+// command or probe means that of the image.
+func (p *parser) healthCheck(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	if p.f.Bool("no-healthcheck") {
 		p.check(!p.any(healthValues...), "--no-healthcheck: cannot be used with the other flags for health checks")
 		return &modelv1.HealthCheck{Test: []string{"NONE"}}
