@@ -21,6 +21,7 @@ var keysOfField = map[string][]string{
 	"ContainerSpec.csi_controller":  {"x-skep"},
 	"ContainerSpec.csi_node":        {"x-skep"},
 	"HealthCheck.action":            {"x-skep", "health-action"},
+	"HealthCheck.no_helper":         {"x-skep", "no-health-helper"},
 	"HealthCheck.probe":             {"x-skep"},
 	"Mount.type":                    {"volumes"},
 	"PublishedPort.from":            {"ports"},

@@ -19,7 +19,7 @@ import (
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity and min-available"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity, min-available and no-health-helper"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -51,6 +51,8 @@ func (t *translator) setExtension(out *Service, value any) {
 			out.Template.Identity = t.identity(at, own[key])
 		case "min-available":
 			t.setMinAvailable(at, out, text)
+		case "no-health-helper":
+			t.setNoHealthHelper(at, out.Template.GetContainer(), text)
 		default:
 			if len(clientsIn(key, own[key])) > 0 {
 				t.misplacedLimit(at)
@@ -73,6 +75,14 @@ func (t *translator) setHealthAction(at Path, c *modelv1.ContainerSpec, text str
 	default:
 		c.Health = cmp.Or(c.GetHealth(), &modelv1.HealthCheck{})
 		c.Health.Action = action
+	}
+}
+
+// setNoHealthHelper translates no-health-helper. It applies also to the check of the image.
+func (t *translator) setNoHealthHelper(at Path, c *modelv1.ContainerSpec, text string) {
+	if choose(t, at, text, map[string]bool{"true": true, "false": false}) {
+		c.Health = cmp.Or(c.GetHealth(), &modelv1.HealthCheck{})
+		c.Health.NoHelper = true
 	}
 }
 

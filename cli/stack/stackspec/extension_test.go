@@ -31,6 +31,8 @@ func TestAProbeReplacesTheTestOfTheFileAndUsesItsIntervals(t *testing.T) {
 		{map[string]any{"health-tcp": 80, "health-allow-loopback": "true"}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 80, AllowLoopback: true}}},
 		{map[string]any{"health-tcp": 80, "health-action": "withdraw"}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 80}, Action: modelv1.HealthAction_HEALTH_ACTION_WITHDRAW}},
 		{map[string]any{"health-action": "restart"}, nil, nil},
+		{map[string]any{"no-health-helper": true}, nil, &modelv1.HealthCheck{NoHelper: true}},
+		{map[string]any{"no-health-helper": false}, nil, nil},
 		{map[string]any{"health-action": "withdraw"}, &types.HealthCheckConfig{Disable: true}, &modelv1.HealthCheck{Test: []string{"NONE"}}},
 		{map[string]any{"health-tcp": 5432}, nil, &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{Port: 5432}}},
 		{map[string]any{"health-tcp": 5432}, &types.HealthCheckConfig{Disable: true}, &modelv1.HealthCheck{Test: []string{"NONE"}}},

@@ -73,6 +73,7 @@ services:
       health-http: 9100/metrics
       health-allow-loopback: true
       health-action: withdraw
+      no-health-helper: true
     deploy: {mode: global, endpoint_mode: dnsrr}
   db:
     image: db:1
