@@ -40,7 +40,7 @@ const (
 // besideRows returns the rows of the scenario, with their targets.
 func besideRows() map[string]target {
 	rows := map[string]target{}
-	both := []string{formed, idleLeader, idleFollower, listServices, listCPU, replicasRun, replicasCPU, deployAgain, leaderDark, direct + streamRate, direct + streamCPU}
+	both := []string{formed, idleLeader, idleFollower, listServices, listCPU, replicasRun, replicasCPU, deployAgain, commandCPU, leaderDark, direct + streamRate, direct + streamCPU}
 	for _, path := range []string{direct, newConnection, throughVIP, throughPort} {
 		both = append(both, path+requestRate, path+requestCPU)
 	}
@@ -53,6 +53,7 @@ func besideRows() map[string]target {
 		skep.row(inProcess + streamRate): none, skep.row(inProcess + streamCPU): atMost(7),
 		listServices + againstDocker: atMost(0.9), listCPU + againstDocker: atMost(0.9), skep.row(deployAgain): atMost(0.4),
 		idleLeader + againstDocker: atMost(1), skep.row(leaderDark): atMost(1), skep.row(formed): atMost(3),
+		commandCPU + againstDocker: atMost(1),
 	})
 }
 
@@ -90,6 +91,7 @@ func besideDocker(ctx context.Context, env *environment) (err error) {
 	steps := []func(context.Context) error{
 		both.inTurn(1, (*rival).start), both.inTurn(1, (*rival).form), both.idle, both.inTurn(turns, (*rival).list),
 		both.inTurn(1, (*rival).startReplicas), both.inTurn(1, (*rival).deployStack), both.inTurn(turns, (*rival).deployAgain),
+		both.inTurn(2, (*rival).checkHealth),
 		both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns/2, (*rival).newConnections),
 		both.inTurn(1, (*rival).limitLinks), both.inTurn(turns, (*rival).plainStream), both[1].encryptedStream,
 		both.inTurn(1, (*rival).loseLeader),

@@ -105,7 +105,7 @@ var scenarios = []scenario{
 		"written": none, logWriter + outputCPU: none, jsonFile + outputCPU: none, "a file" + outputCPU: none,
 		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
 	{name: "health", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: healthChecks, rows: map[string]target{
-		commandCPU: none, probeCPU: none, probesForACommand: atLeast(30)}},
+		commandCPU: none, runtimeCPU: none, probeCPU: none, helperAgainstRuntime: atLeast(15), probeAgainstRuntime: atLeast(30)}},
 	{name: "exec", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: execs, rows: map[string]target{
 		"ctl exec": none, "ctr task exec": none, "against ctr task exec": atMost(1.5)}},
 	{name: "handover", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: handover(skep), rows: handoverRows(atMost(0)),
