@@ -9103,6 +9103,7 @@ type TrialChange struct {
 	//	*TrialChange_CreateService
 	//	*TrialChange_UpdateService
 	//	*TrialChange_RemoveService
+	//	*TrialChange_DeployFile
 	Request       isTrialChange_Request `protobuf_oneof:"request"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9190,6 +9191,15 @@ func (x *TrialChange) GetRemoveService() *RemoveServiceRequest {
 	return nil
 }
 
+func (x *TrialChange) GetDeployFile() *TrialVersion {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_DeployFile); ok {
+			return x.DeployFile
+		}
+	}
+	return nil
+}
+
 type isTrialChange_Request interface {
 	isTrialChange_Request()
 }
@@ -9214,6 +9224,10 @@ type TrialChange_RemoveService struct {
 	RemoveService *RemoveServiceRequest `protobuf:"bytes,5,opt,name=remove_service,json=removeService,proto3,oneof"`
 }
 
+type TrialChange_DeployFile struct {
+	DeployFile *TrialVersion `protobuf:"bytes,6,opt,name=deploy_file,json=deployFile,proto3,oneof"`
+}
+
 func (*TrialChange_CreateNetwork) isTrialChange_Request() {}
 
 func (*TrialChange_CreateFile) isTrialChange_Request() {}
@@ -9223,6 +9237,8 @@ func (*TrialChange_CreateService) isTrialChange_Request() {}
 func (*TrialChange_UpdateService) isTrialChange_Request() {}
 
 func (*TrialChange_RemoveService) isTrialChange_Request() {}
+
+func (*TrialChange_DeployFile) isTrialChange_Request() {}
 
 // TrialFile is a new secret or config without its data. The dry run checks only that the swarm has its name free and room for it.
 type TrialFile struct {
@@ -9417,7 +9433,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1cskep/control/v1/canary.proto\x1a$skep/control/v1/cluster_volume.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\"skep/control/v1/file_version.proto\x1a\x1dskep/control/v1/forward.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1dskep/control/v1/one_off.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -10094,14 +10110,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
 	"\amanager\x18\x14 \x01(\fR\amanager\"K\n" +
 	"\x11TryChangesRequest\x126\n" +
-	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\x97\x03\n" +
+	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\x9c\x04\n" +
 	"\vTrialChange\x12N\n" +
 	"\x0ecreate_network\x18\x01 \x01(\v2%.skep.control.v1.CreateNetworkRequestH\x00R\rcreateNetwork\x12=\n" +
 	"\vcreate_file\x18\x02 \x01(\v2\x1a.skep.control.v1.TrialFileH\x00R\n" +
 	"createFile\x12N\n" +
 	"\x0ecreate_service\x18\x03 \x01(\v2%.skep.control.v1.CreateServiceRequestH\x00R\rcreateService\x12N\n" +
 	"\x0eupdate_service\x18\x04 \x01(\v2%.skep.control.v1.UpdateServiceRequestH\x00R\rupdateService\x12N\n" +
-	"\x0eremove_service\x18\x05 \x01(\v2%.skep.control.v1.RemoveServiceRequestH\x00R\rremoveServiceB\t\n" +
+	"\x0eremove_service\x18\x05 \x01(\v2%.skep.control.v1.RemoveServiceRequestH\x00R\rremoveService\x12\x82\x01\n" +
+	"\vdeploy_file\x18\x06 \x01(\v2\x1d.skep.control.v1.TrialVersionB@\xa8\xbb\x18\x06\xba\xbb\x188a deployment that changes the data of a secret or configH\x00R\n" +
+	"deployFileB\t\n" +
 	"\arequest\"y\n" +
 	"\tTrialFile\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.skep.model.v1.FileKindR\x04kind\x12+\n" +
@@ -10119,7 +10137,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xa0o\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xc2q\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -10237,7 +10255,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fRotateConfig\x12$.skep.control.v1.RotateConfigRequest\x1a%.skep.control.v1.RotateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x10\x01(\x022\x0frotate a configH\x01\x12{\n" +
 	"\fRemoveConfig\x12$.skep.control.v1.RemoveConfigRequest\x1a%.skep.control.v1.RemoveConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x10\x01(\x022\x0fremove a configH\x01\x12|\n" +
+	"\x01\x05\x10\x01(\x022\x0fremove a configH\x01\x12\x91\x01\n" +
+	"\vCompareFile\x12#.skep.control.v1.CompareFileRequest\x1a$.skep.control.v1.CompareFileResponse\"7\xa2\xbb\x183\n" +
+	"\x01\x05\x10\x01\x18\x01(\x022&compare the data of a secret or configH\x01\x12\x8b\x01\n" +
+	"\n" +
+	"DeployFile\x12\".skep.control.v1.DeployFileRequest\x1a#.skep.control.v1.DeployFileResponse\"4\xa2\xbb\x180\n" +
+	"\x01\x05\x10\x01(\x022%deploy the data of a secret or configH\x01\x12|\n" +
 	"\fResolveImage\x12$.skep.control.v1.ResolveImageRequest\x1a%.skep.control.v1.ResolveImageResponse\"\x1f\xa2\xbb\x18\x1b\n" +
 	"\x01\x05\x18\x01(\x022\x10resolve an imageH\x01\x12\x91\x01\n" +
 	"\x10UpdateImageTrust\x12(.skep.control.v1.UpdateImageTrustRequest\x1a).skep.control.v1.UpdateImageTrustResponse\"(\xa2\xbb\x18$\n" +
@@ -10574,106 +10597,111 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(v1.UserRole)(0),                        // 187: skep.model.v1.UserRole
 	(*v1.Grant)(nil),                        // 188: skep.model.v1.Grant
 	(*v1.JoinToken)(nil),                    // 189: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                        // 190: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 191: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 192: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 193: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 194: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 195: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 196: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 197: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 198: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 199: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 200: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 201: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 202: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 203: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 204: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 205: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 206: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 207: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 208: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 209: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),         // 210: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 211: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 212: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 213: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 214: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 215: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 216: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 217: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 218: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 219: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 220: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 221: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 222: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 223: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 224: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 225: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 226: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 227: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 228: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 229: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 230: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 231: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 232: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 233: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 234: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 235: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 236: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 237: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 238: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 239: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 240: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 241: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 242: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 243: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 244: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 245: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 246: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 247: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 248: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 249: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 250: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 251: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 252: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 253: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 254: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 255: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 256: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 257: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 258: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 259: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),        // 260: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 261: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 262: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 263: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 264: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 265: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 266: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 267: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 268: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 269: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 270: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 271: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 272: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 273: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 274: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 275: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 276: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 277: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 278: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 279: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 280: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 281: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 282: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 283: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 284: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 285: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 286: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 287: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 288: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 289: skep.control.v1.RemoveLoginRuleResponse
+	(*TrialVersion)(nil),                    // 190: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 191: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 192: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 193: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 194: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 195: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 196: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 197: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 198: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 199: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 200: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 201: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 202: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 203: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 204: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 205: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 206: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 207: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 208: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 209: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 210: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 211: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 212: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 213: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 214: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 215: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 216: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 217: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 218: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 219: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 220: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 221: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 222: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 223: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 224: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 225: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 226: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 227: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 228: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 229: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 230: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 231: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 232: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 233: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 234: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 235: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 236: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 237: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 238: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 239: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 240: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 241: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 242: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 243: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 244: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 245: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 246: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 247: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 248: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 249: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 250: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 251: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 252: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 253: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 254: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 255: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 256: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 257: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 258: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 259: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 260: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 261: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 262: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 263: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 264: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 265: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 266: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 267: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 268: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 269: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 270: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 271: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 272: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 273: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 274: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 275: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 276: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 277: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 278: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 279: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 280: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 281: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 282: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 283: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 284: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 285: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 286: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 287: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 288: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 289: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 290: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 291: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 292: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 293: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 294: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10809,238 +10837,243 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	51,  // 130: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
 	60,  // 131: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
 	62,  // 132: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	190, // 133: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	180, // 134: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	148, // 135: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 136: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 137: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 138: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 139: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 140: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 141: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 142: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 143: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 144: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 145: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 146: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 147: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 148: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	56,  // 149: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	58,  // 150: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	60,  // 151: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	191, // 152: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	192, // 153: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 154: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	144, // 155: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	62,  // 156: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	193, // 157: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	194, // 158: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	64,  // 159: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	66,  // 160: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	68,  // 161: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	70,  // 162: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	72,  // 163: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	74,  // 164: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	76,  // 165: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	78,  // 166: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	195, // 167: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	196, // 168: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	80,  // 169: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	197, // 170: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 171: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	198, // 172: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	199, // 173: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	200, // 174: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	201, // 175: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	202, // 176: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	203, // 177: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	204, // 178: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 179: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	205, // 180: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	206, // 181: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	207, // 182: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	208, // 183: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	82,  // 184: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	84,  // 185: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	86,  // 186: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	88,  // 187: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	209, // 188: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	90,  // 189: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	92,  // 190: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	210, // 191: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	211, // 192: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	212, // 193: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	213, // 194: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	214, // 195: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	95,  // 196: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	215, // 197: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	216, // 198: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	217, // 199: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	218, // 200: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	219, // 201: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	220, // 202: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	221, // 203: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	222, // 204: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	97,  // 205: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	223, // 206: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	105, // 207: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	107, // 208: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	109, // 209: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	111, // 210: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	113, // 211: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	115, // 212: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	117, // 213: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	119, // 214: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	121, // 215: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	123, // 216: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	125, // 217: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	127, // 218: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	129, // 219: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	131, // 220: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	99,  // 221: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	133, // 222: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	135, // 223: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	137, // 224: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	139, // 225: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 226: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 227: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 228: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 229: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 230: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	224, // 231: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	225, // 232: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	226, // 233: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	227, // 234: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	228, // 235: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	229, // 236: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	230, // 237: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	231, // 238: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	232, // 239: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	233, // 240: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	234, // 241: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	235, // 242: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	236, // 243: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	237, // 244: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	238, // 245: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	239, // 246: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	240, // 247: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 248: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 249: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 250: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 251: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 252: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 253: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 254: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 255: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 256: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 257: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 258: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 259: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	53,  // 260: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	57,  // 261: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	59,  // 262: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	61,  // 263: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	241, // 264: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	242, // 265: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 266: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	147, // 267: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	63,  // 268: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	243, // 269: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	244, // 270: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	65,  // 271: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	67,  // 272: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	69,  // 273: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	71,  // 274: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	73,  // 275: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	75,  // 276: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	77,  // 277: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	79,  // 278: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	245, // 279: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	246, // 280: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	81,  // 281: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	247, // 282: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 283: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	248, // 284: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	249, // 285: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	250, // 286: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	251, // 287: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	252, // 288: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	253, // 289: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	254, // 290: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 291: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	255, // 292: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	256, // 293: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	257, // 294: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	258, // 295: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	83,  // 296: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	85,  // 297: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	87,  // 298: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	89,  // 299: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	259, // 300: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	91,  // 301: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	93,  // 302: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	260, // 303: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	261, // 304: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	262, // 305: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	263, // 306: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	264, // 307: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	96,  // 308: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	265, // 309: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	266, // 310: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	267, // 311: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	268, // 312: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	269, // 313: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	270, // 314: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	271, // 315: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	272, // 316: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	98,  // 317: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	273, // 318: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	106, // 319: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	108, // 320: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	110, // 321: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	112, // 322: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	114, // 323: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	116, // 324: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	118, // 325: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	120, // 326: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	122, // 327: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	124, // 328: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	126, // 329: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	128, // 330: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	130, // 331: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	132, // 332: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	101, // 333: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	134, // 334: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	136, // 335: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	138, // 336: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	141, // 337: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 338: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 339: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 340: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 341: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 342: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	274, // 343: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	275, // 344: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	276, // 345: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	277, // 346: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	278, // 347: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	279, // 348: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	280, // 349: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	104, // 350: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	281, // 351: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	282, // 352: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	283, // 353: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	284, // 354: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	285, // 355: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	286, // 356: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	287, // 357: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	288, // 358: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	289, // 359: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	248, // [248:360] is the sub-list for method output_type
-	136, // [136:248] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	190, // 133: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	191, // 134: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	180, // 135: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	148, // 136: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 137: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 138: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 139: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 140: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 141: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 142: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 143: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 144: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 145: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 146: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 147: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 148: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 149: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	56,  // 150: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	58,  // 151: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	60,  // 152: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	192, // 153: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	193, // 154: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 155: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	144, // 156: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	62,  // 157: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	194, // 158: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	195, // 159: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	64,  // 160: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	66,  // 161: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	68,  // 162: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	70,  // 163: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	72,  // 164: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	74,  // 165: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	76,  // 166: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	78,  // 167: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	196, // 168: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	197, // 169: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	80,  // 170: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	198, // 171: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 172: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	199, // 173: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	200, // 174: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	201, // 175: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	202, // 176: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	203, // 177: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	204, // 178: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	205, // 179: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 180: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	206, // 181: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	207, // 182: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	208, // 183: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	209, // 184: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	82,  // 185: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	84,  // 186: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	86,  // 187: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	88,  // 188: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	210, // 189: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	90,  // 190: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	211, // 191: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	212, // 192: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	92,  // 193: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	213, // 194: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	214, // 195: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	215, // 196: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	216, // 197: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	217, // 198: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	95,  // 199: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	218, // 200: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	219, // 201: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	220, // 202: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	221, // 203: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	222, // 204: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	223, // 205: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	224, // 206: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	225, // 207: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	97,  // 208: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	226, // 209: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	105, // 210: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	107, // 211: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	109, // 212: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	111, // 213: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	113, // 214: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	115, // 215: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	117, // 216: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	119, // 217: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	121, // 218: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	123, // 219: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	125, // 220: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	127, // 221: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	129, // 222: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	131, // 223: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	99,  // 224: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	133, // 225: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	135, // 226: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	137, // 227: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	139, // 228: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 229: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 230: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 231: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 232: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 233: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	227, // 234: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	228, // 235: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	229, // 236: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	230, // 237: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	231, // 238: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	232, // 239: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	233, // 240: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	234, // 241: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	235, // 242: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	236, // 243: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	237, // 244: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	238, // 245: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	239, // 246: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	240, // 247: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	241, // 248: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	242, // 249: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	243, // 250: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 251: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 252: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 253: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 254: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 255: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 256: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 257: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 258: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 259: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 260: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 261: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 262: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	53,  // 263: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	57,  // 264: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	59,  // 265: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	61,  // 266: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	244, // 267: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	245, // 268: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 269: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	147, // 270: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	63,  // 271: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	246, // 272: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	247, // 273: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	65,  // 274: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	67,  // 275: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	69,  // 276: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	71,  // 277: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	73,  // 278: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	75,  // 279: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	77,  // 280: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	79,  // 281: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	248, // 282: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	249, // 283: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	81,  // 284: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	250, // 285: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 286: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	251, // 287: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	252, // 288: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	253, // 289: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	254, // 290: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	255, // 291: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	256, // 292: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	257, // 293: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 294: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	258, // 295: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	259, // 296: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	260, // 297: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	261, // 298: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	83,  // 299: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	85,  // 300: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	87,  // 301: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	89,  // 302: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	262, // 303: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	91,  // 304: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	263, // 305: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	264, // 306: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	93,  // 307: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	265, // 308: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	266, // 309: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	267, // 310: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	268, // 311: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	269, // 312: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	96,  // 313: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	270, // 314: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	271, // 315: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	272, // 316: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	273, // 317: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	274, // 318: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	275, // 319: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	276, // 320: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	277, // 321: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	98,  // 322: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	278, // 323: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	106, // 324: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	108, // 325: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	110, // 326: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	112, // 327: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	114, // 328: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	116, // 329: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	118, // 330: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	120, // 331: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	122, // 332: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	124, // 333: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	126, // 334: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	128, // 335: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	130, // 336: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	132, // 337: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	101, // 338: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	134, // 339: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	136, // 340: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	138, // 341: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	141, // 342: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 343: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 344: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 345: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 346: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 347: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	279, // 348: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	280, // 349: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	281, // 350: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	282, // 351: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	283, // 352: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	284, // 353: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	285, // 354: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	104, // 355: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	286, // 356: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	287, // 357: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	288, // 358: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	289, // 359: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	290, // 360: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	291, // 361: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	292, // 362: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	293, // 363: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	294, // 364: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	251, // [251:365] is the sub-list for method output_type
+	137, // [137:251] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11054,6 +11087,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_copy_proto_init()
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
+	file_skep_control_v1_file_version_proto_init()
 	file_skep_control_v1_forward_proto_init()
 	file_skep_control_v1_image_proto_init()
 	file_skep_control_v1_image_trust_proto_init()
@@ -11077,6 +11111,7 @@ func file_skep_control_v1_control_proto_init() {
 		(*TrialChange_CreateService)(nil),
 		(*TrialChange_UpdateService)(nil),
 		(*TrialChange_RemoveService)(nil),
+		(*TrialChange_DeployFile)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -81,6 +81,8 @@ const (
 	Control_UpdateConfig_FullMethodName            = "/skep.control.v1.Control/UpdateConfig"
 	Control_RotateConfig_FullMethodName            = "/skep.control.v1.Control/RotateConfig"
 	Control_RemoveConfig_FullMethodName            = "/skep.control.v1.Control/RemoveConfig"
+	Control_CompareFile_FullMethodName             = "/skep.control.v1.Control/CompareFile"
+	Control_DeployFile_FullMethodName              = "/skep.control.v1.Control/DeployFile"
 	Control_ResolveImage_FullMethodName            = "/skep.control.v1.Control/ResolveImage"
 	Control_UpdateImageTrust_FullMethodName        = "/skep.control.v1.Control/UpdateImageTrust"
 	Control_CheckImages_FullMethodName             = "/skep.control.v1.Control/CheckImages"
@@ -246,6 +248,11 @@ type ControlClient interface {
 	RotateConfig(ctx context.Context, in *RotateConfigRequest, opts ...grpc.CallOption) (*RotateConfigResponse, error)
 	// Removes a config that no service uses. Its name is free at once.
 	RemoveConfig(ctx context.Context, in *RemoveConfigRequest, opts ...grpc.CallOption) (*RemoveConfigResponse, error)
+	// Returns the stored version of a secret or config that has some data, and changes nothing.
+	CompareFile(ctx context.Context, in *CompareFileRequest, opts ...grpc.CallOption) (*CompareFileResponse, error)
+	// Gives the name of a secret or config to a version with other data at once. In contrast to a rotation, it changes no
+	// service: each one keeps its version until the client updates it. If the data is unchanged, it only sets File.deployed.
+	DeployFile(ctx context.Context, in *DeployFileRequest, opts ...grpc.CallOption) (*DeployFileResponse, error)
 	// Asks the image's registry for the current digest of a tag. The answering manager uses
 	// its own registry settings.
 	ResolveImage(ctx context.Context, in *ResolveImageRequest, opts ...grpc.CallOption) (*ResolveImageResponse, error)
@@ -904,6 +911,26 @@ func (c *controlClient) RemoveConfig(ctx context.Context, in *RemoveConfigReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveConfigResponse)
 	err := c.cc.Invoke(ctx, Control_RemoveConfig_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CompareFile(ctx context.Context, in *CompareFileRequest, opts ...grpc.CallOption) (*CompareFileResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CompareFileResponse)
+	err := c.cc.Invoke(ctx, Control_CompareFile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) DeployFile(ctx context.Context, in *DeployFileRequest, opts ...grpc.CallOption) (*DeployFileResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeployFileResponse)
+	err := c.cc.Invoke(ctx, Control_DeployFile_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1679,6 +1706,11 @@ type ControlServer interface {
 	RotateConfig(context.Context, *RotateConfigRequest) (*RotateConfigResponse, error)
 	// Removes a config that no service uses. Its name is free at once.
 	RemoveConfig(context.Context, *RemoveConfigRequest) (*RemoveConfigResponse, error)
+	// Returns the stored version of a secret or config that has some data, and changes nothing.
+	CompareFile(context.Context, *CompareFileRequest) (*CompareFileResponse, error)
+	// Gives the name of a secret or config to a version with other data at once. In contrast to a rotation, it changes no
+	// service: each one keeps its version until the client updates it. If the data is unchanged, it only sets File.deployed.
+	DeployFile(context.Context, *DeployFileRequest) (*DeployFileResponse, error)
 	// Asks the image's registry for the current digest of a tag. The answering manager uses
 	// its own registry settings.
 	ResolveImage(context.Context, *ResolveImageRequest) (*ResolveImageResponse, error)
@@ -1964,6 +1996,12 @@ func (UnimplementedControlServer) RotateConfig(context.Context, *RotateConfigReq
 }
 func (UnimplementedControlServer) RemoveConfig(context.Context, *RemoveConfigRequest) (*RemoveConfigResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveConfig not implemented")
+}
+func (UnimplementedControlServer) CompareFile(context.Context, *CompareFileRequest) (*CompareFileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CompareFile not implemented")
+}
+func (UnimplementedControlServer) DeployFile(context.Context, *DeployFileRequest) (*DeployFileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeployFile not implemented")
 }
 func (UnimplementedControlServer) ResolveImage(context.Context, *ResolveImageRequest) (*ResolveImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResolveImage not implemented")
@@ -3128,6 +3166,42 @@ func _Control_RemoveConfig_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).RemoveConfig(ctx, req.(*RemoveConfigRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CompareFile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CompareFileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CompareFile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CompareFile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CompareFile(ctx, req.(*CompareFileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_DeployFile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeployFileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).DeployFile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_DeployFile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).DeployFile(ctx, req.(*DeployFileRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4298,6 +4372,14 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveConfig",
 			Handler:    _Control_RemoveConfig_Handler,
+		},
+		{
+			MethodName: "CompareFile",
+			Handler:    _Control_CompareFile_Handler,
+		},
+		{
+			MethodName: "DeployFile",
+			Handler:    _Control_DeployFile_Handler,
 		},
 		{
 			MethodName: "ResolveImage",

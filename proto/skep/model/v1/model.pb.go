@@ -5701,17 +5701,23 @@ type File struct {
 	Spec  *FileSpec              `protobuf:"bytes,4,opt,name=spec,proto3" json:"spec,omitempty"`
 	// Content of the file. It never changes. The API never returns that of a secret.
 	Data []byte `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`
-	// The file was removed and has no name any more, but a service that is being removed or the
-	// previous revision of a service uses it. It is deleted after the last of them.
+	// The file was removed or replaced and has no name any more, but a revision of a service still
+	// uses it. It is deleted after the last of them.
 	Removing bool `protobuf:"varint,6,opt,name=removing,proto3" json:"removing,omitempty"`
-	// Number of the version under this name. 0: the first one.
+	// Number of the version under this name. 0: the first one. A version that gets the name again gets the next number.
 	Number uint64 `protobuf:"varint,7,opt,name=number,proto3" json:"number,omitempty"`
 	// Id of the first version. Empty: this is the first one.
 	First []byte `protobuf:"bytes,8,opt,name=first,proto3" json:"first,omitempty"`
 	// The rotation in progress, or the last one if it failed.
 	Rotation *FileRotation `protobuf:"bytes,9,opt,name=rotation,proto3" json:"rotation,omitempty"`
 	// Id of the version that has the name. Only set until a rotation moves the name to this one.
-	Replaces      []byte `protobuf:"bytes,10,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces []byte `protobuf:"bytes,10,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// A deployment has stored this version, or has found its own data in it. A version after the first one without this
+	// mark comes from a rotation since the last deployment. Since feature level 6.
+	Deployed bool `protobuf:"varint,11,opt,name=deployed,proto3" json:"deployed,omitempty"`
+	// Only for a config: id of the last version up to this one that a deployment has stored. Empty: that is the first
+	// version. Versions with the same value belong to the same release of a service. Since feature level 6.
+	Release       []byte `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5812,6 +5818,20 @@ func (x *File) GetRotation() *FileRotation {
 func (x *File) GetReplaces() []byte {
 	if x != nil {
 		return x.Replaces
+	}
+	return nil
+}
+
+func (x *File) GetDeployed() bool {
+	if x != nil {
+		return x.Deployed
+	}
+	return false
+}
+
+func (x *File) GetRelease() []byte {
+	if x != nil {
+		return x.Release
 	}
 	return nil
 }
@@ -9764,7 +9784,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\fR\x05owner\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\xcc\x02\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\"\x82\x03\n" +
 	"\x04File\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12+\n" +
@@ -9776,7 +9796,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05first\x18\b \x01(\fR\x05first\x127\n" +
 	"\brotation\x18\t \x01(\v2\x1b.skep.model.v1.FileRotationR\brotation\x12\x1a\n" +
 	"\breplaces\x18\n" +
-	" \x01(\fR\breplaces\"\xbf\x01\n" +
+	" \x01(\fR\breplaces\x12\x1a\n" +
+	"\bdeployed\x18\v \x01(\bR\bdeployed\x12\x18\n" +
+	"\arelease\x18\f \x01(\fR\arelease\"\xbf\x01\n" +
 	"\bFileSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\x06labels\x18\x02 \x03(\v2#.skep.model.v1.FileSpec.LabelsEntryR\x06labels\x12'\n" +
