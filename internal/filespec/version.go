@@ -1,6 +1,7 @@
 package filespec
 
 import (
+	"bytes"
 	"encoding/csv"
 	"fmt"
 	"path"
@@ -12,8 +13,24 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// SameRelease reports whether two templates differ at most in the versions of their secrets and configs, and in forced restarts.
-func SameRelease(a, b *modelv1.TaskTemplate) bool {
+// OfOtherReleases reports whether a deployment has changed a config between its versions a and b. The data that a deployment
+// gives to a config belongs to a release, as the image does. It returns false if one of the versions is nil.
+func OfOtherReleases(a, b *modelv1.File) bool {
+	return a != nil && b != nil && !bytes.Equal(a.GetRelease(), b.GetRelease())
+}
+
+// IsRotated reports whether f comes from a rotation since the last deployment.
+func IsRotated(f *modelv1.File) bool { return f.GetNumber() > 1 && !f.GetDeployed() }
+
+// IsRotating reports whether the rotation of f is in progress.
+func IsRotating(f *modelv1.File) bool {
+	state := f.GetRotation().GetState()
+	return state == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING || state == modelv1.FileRotationState_FILE_ROTATION_STATE_ROLLING_BACK
+}
+
+// DifferOnlyInVersions reports whether two templates differ at most in the versions of their secrets and configs, and in
+// forced restarts.
+func DifferOnlyInVersions(a, b *modelv1.TaskTemplate) bool {
 	return proto.Equal(withoutVersions(a), withoutVersions(b))
 }
 

@@ -100,13 +100,14 @@ func hasAbandonedCanary(svc *modelv1.Service) bool {
 	return svc.GetCanaries() > 0 && svc.GetTarget() == svc.GetCurrent()
 }
 
-// withCurrentFiles returns a copy of the template of a release with the secrets and configs that have their names now. It refuses
-// one that is being rotated, because a rotation fails when one of its services is rolled back.
+// withCurrentFiles returns a copy of the template of a release with the secrets and configs that have their names now. Only
+// a config that a deployment has changed since keeps its version. It refuses one that is being rotated, because a rotation
+// fails when one of its services is rolled back.
 func (a *admission) withCurrentFiles(release *modelv1.TaskTemplate) (*modelv1.TaskTemplate, error) {
 	template := proto.CloneOf(release)
 	for _, ft := range []fileType{secrets, configs} {
 		for _, r := range filespec.ReferencesOf(ft.kind, template) {
-			current := lookup.CurrentFile(a.tx.Snapshot, ft.kind, r.GetName())
+			current := a.tx.NamedFile(ft.kind, r.GetName())
 			if current == nil {
 				return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: its previous release needs %s %s, which was removed", a.name, ft.name, r.GetName()),
 					fmt.Sprintf("create it again with: ctl %s create %s FILE", ft.name, r.GetName()))
@@ -114,10 +115,12 @@ func (a *admission) withCurrentFiles(release *modelv1.TaskTemplate) (*modelv1.Ta
 			if current.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING {
 				return nil, fmt.Errorf("service %s cannot return to its previous release: %w", a.name, ft.refuseRotating(current))
 			}
-			r.File = current.GetId()
+			if !filespec.OfOtherReleases(a.tx.File(idOf(r.GetFile())), current) {
+				r.File = current.GetId()
+			}
 		}
 	}
-	return template, resolveFiles(a.tx, a.name, template, a.running)
+	return template, resolveFiles(a.tx, a.name, template, release)
 }
 
 // keepPreviousRelease records the previous release when a change keeps the release, as a rotation does, because the change
@@ -127,7 +130,7 @@ func (a *admission) keepPreviousRelease() error {
 		return nil
 	}
 	a.svc.PreviousRelease = 0
-	if a.old == nil || !filespec.SameRelease(a.running, a.templateOf(a.svc.GetTarget())) {
+	if a.old == nil || !lookup.SameRelease(a.tx.Snapshot, a.running, a.templateOf(a.svc.GetTarget())) {
 		return nil
 	}
 	// Weeks after a rollback, nobody expects that the previous release is the one that was rejected.
@@ -154,7 +157,7 @@ func (a *admission) warnOfOlderData() error {
 // undoneRotations returns the secrets and configs of which target has an older version than the service had. It returns none
 // if anything else changes.
 func (a *admission) undoneRotations(target *modelv1.TaskTemplate) (objects []string) {
-	if !filespec.SameRelease(a.running, target) {
+	if !lookup.SameRelease(a.tx.Snapshot, a.running, target) {
 		return nil
 	}
 	number := func(r *modelv1.FileReference) uint64 { return fileNumber(a.tx.File(idOf(r.GetFile()))) }

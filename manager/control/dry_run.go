@@ -44,7 +44,7 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 			d.brokenRules[refusal], resp.Refusals = teams.BrokenRules(err), append(resp.Refusals, refusal)
 			fallthrough
 		case err == nil:
-			d.snap, d.fileBytes = after, d.fileBytes+int(change.GetCreateFile().GetSize())
+			d.snap, d.fileBytes = after, d.fileBytes+int(change.GetCreateFile().GetSize())+int(change.GetDeployFile().GetSize())
 			continue
 		case objectMissing && errdefs.IsNotFound(err): // it follows from an earlier refusal
 		default:
@@ -139,6 +139,8 @@ func (d *dryRun) try(ctx context.Context, change *controlv1.TrialChange, image i
 		return d.snap.Try(func(tx *store.Tx) error {
 			return fileTypeOf(f.GetKind()).create(tx, &modelv1.File{Id: id.New().Bytes(), Spec: f.GetSpec()}, d.fileBytes+int(f.GetSize()))
 		})
+	case *controlv1.TrialChange_DeployFile:
+		return d.snap.Try(func(tx *store.Tx) error { return tryVersion(tx, r.DeployFile, d.fileBytes) })
 	case *controlv1.TrialChange_CreateService:
 		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
 		return d.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {

@@ -240,14 +240,14 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 	return a.Object.Bytes(), warnings, err
 }
 
-// retire deletes a secret or config without a name that no service should run with. While a rollback
-// or old tasks can need its data, the store keeps it.
+// retire deletes a secret or config without a name. While a service, a rollback or old tasks can need its data, the store
+// keeps it.
 func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
 	x := idOf(f.GetId())
 	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) }); err != nil {
 		return err
 	}
-	for range tx.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
+	for range tx.Whole().ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 		f = store.WithoutData(f)
 		f.Removing = true
 		return tx.PutFile(f)

@@ -233,7 +233,7 @@ func marksOf(snap *store.Snapshot) (marks []string) {
 	for _, ft := range []fileType{secrets, configs} {
 		for f := range snap.Files(ft.kind) {
 			add(f.GetRemoving() && !isInRevision(snap, f), ft.name, f.GetSpec().GetName(), "removing")
-			add(isRotating(f), ft.name, f.GetSpec().GetName(), "rotation")
+			add(filespec.IsRotating(f), ft.name, f.GetSpec().GetName(), "rotation")
 			add(len(f.GetReplaces()) > 0, ft.name, f.GetSpec().GetName(), "replaces")
 		}
 	}

@@ -31,7 +31,7 @@ func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.Ta
 		case svc.GetRemoving():
 		case usedBy(svc.GetTarget()):
 			u.now = append(u.now, svc.GetSpec().GetName())
-		case usedBy(svc.GetCurrent()), usedBy(svc.GetPrevious()):
+		case usedBy(svc.GetCurrent()), usedBy(svc.GetPrevious()), refersTo(lookup.ConfigsOfPreviousRelease(tx.Snapshot, svc), x):
 			u.previously = append(u.previously, svc.GetSpec().GetName())
 		case slices.ContainsFunc(lookup.TaskRevisions(tx.Snapshot, svc), usedBy):
 			u.oldTasks = append(u.oldTasks, svc.GetSpec().GetName())

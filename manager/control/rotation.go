@@ -32,7 +32,7 @@ type rotateRequest interface {
 	GetData() []byte
 }
 
-// An unchangedError discards the transaction of a rotation, because a version has its data already.
+// An unchangedError discards the transaction of a rotation or a deployment, because a version has its data already.
 type unchangedError struct{ version id.ID }
 
 func (unchangedError) Error() string { return "the data has not changed" }
@@ -113,11 +113,12 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 	f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
 	err := errors.Join(tx.Claim(store.ClaimRotation, idOf(f.GetId()).String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
 		Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: msg.GetData(), Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: f.GetId(),
+		Release: f.GetRelease(),
 	}))
 	if err != nil {
 		return err
 	}
-	return teams.AdmitVersion(tx, ft.name, spec.GetName())
+	return teams.AdmitVersion(tx, ft.name, spec.GetName(), 0)
 }
 
 // checkRotation returns an error if f cannot be rotated now.
@@ -162,18 +163,12 @@ func (ft fileType) checkVariables(ctx context.Context, snap *store.Snapshot, f *
 
 // refuseRotating returns an error if f is being rotated, or is the next version of another one.
 func (ft fileType) refuseRotating(f *modelv1.File) error {
-	if len(f.GetReplaces()) == 0 && !isRotating(f) {
+	if len(f.GetReplaces()) == 0 && !filespec.IsRotating(f) {
 		return nil
 	}
 	name := f.GetSpec().GetName()
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is being rotated", ft.name, name),
 		fmt.Sprintf(`try again after the rotation; "ctl %s inspect --pretty %s" shows its progress`, ft.name, name))
-}
-
-// isRotating reports whether the rotation of f is in progress.
-func isRotating(f *modelv1.File) bool {
-	state := f.GetRotation().GetState()
-	return state == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING || state == modelv1.FileRotationState_FILE_ROTATION_STATE_ROLLING_BACK
 }
 
 // rotatedServices returns the services that use a version of f. next is the id of the next version.

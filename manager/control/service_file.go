@@ -48,13 +48,18 @@ func (ft fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*mod
 }
 
 // claimFiles makes the claims of a service equal to the secrets and configs of the revisions that
-// it may run. While such a claim exists, the store keeps their data.
+// it may run, and the configs that only its previous release has. While such a claim exists, the store keeps their data.
 func claimFiles(tx *store.Tx, svc *modelv1.Service) error {
 	x, revisions := idOf(svc.GetId()), lookup.UsedRevisions(tx.Snapshot, svc)
 	for _, ft := range []fileType{secrets, configs} {
 		var used []id.ID
 		for _, number := range revisions {
 			for _, r := range filespec.ReferencesOf(ft.kind, tx.Revision(x, number).GetTemplate()) {
+				used = append(used, idOf(r.GetFile()))
+			}
+		}
+		if ft == configs {
+			for _, r := range lookup.ConfigsOfPreviousRelease(tx.Snapshot, svc) {
 				used = append(used, idOf(r.GetFile()))
 			}
 		}

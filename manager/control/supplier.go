@@ -8,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -55,7 +56,7 @@ func refusalForSupplier(err error, f *modelv1.File) error {
 		return err
 	}
 	name, why := f.GetSpec().GetName(), "the update of a service that uses it waits for an operator"
-	if isRotating(f) {
+	if filespec.IsRotating(f) {
 		why = "another rotation is in progress"
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "secret %s cannot be rotated: %s", name, why),

@@ -180,7 +180,7 @@ func (w *world) checkSupplierCalls(supplier context.Context, ref, data string) {
 		w.Errorf("the supplier sees %s", seen)
 	}
 	named := before.File(idOf(state.GetId()))
-	if (err != nil) != isRotating(named) || err == nil && resp.GetUnchanged() != (string(named.GetData()) == data) {
+	if (err != nil) != filespec.IsRotating(named) || err == nil && resp.GetUnchanged() != (string(named.GetData()) == data) {
 		w.Errorf("data %s for %v: %v, %v", data, named, resp, err)
 	}
 }

@@ -267,7 +267,8 @@ func (t *changeText) file(a, b *modelv1.File) {
 	if a == nil {
 		return
 	}
-	t.addIf(len(a.GetReplaces()) > 0 && len(b.GetReplaces()) == 0, "version %d has the name", b.GetNumber())
+	t.addIf(len(a.GetReplaces()) > 0 && len(b.GetReplaces()) == 0 || a.GetNumber() != b.GetNumber(), "version %d has the name", b.GetNumber())
+	t.addIf(b.GetDeployed() && !a.GetDeployed(), "with the data of a stack")
 	t.addIf(a.GetRotation().GetState() != b.GetRotation().GetState() && b.GetRotation() != nil, "rotation %s", enumText(b.GetRotation().GetState().String(), "FILE_ROTATION_STATE_"))
 	t.addIf(!maps.Equal(a.GetSpec().GetLabels(), b.GetSpec().GetLabels()), "other labels")
 	t.addIf(b.GetRemoving() && !a.GetRemoving(), "to be removed")

@@ -160,3 +160,23 @@ func TestTheAuditTrailShowsTheRotationOfASecret(t *testing.T) {
 		t.Errorf("trail %q, want %q", got, want)
 	}
 }
+
+func TestOnlyADeploymentTakesTheNameFromASecretInUse(t *testing.T) {
+	t.Parallel()
+	for _, deployed := range []bool{false, true} {
+		s, next := small(t), opSecret(num(952), "key", "hunter3")
+		next.GetPutFile().Deployed = deployed
+		must(t, s, opSecret(secret1, "key", "hunter2"), next, opClaim(ClaimSecretName, "key", num(952)))
+		must(t, s, opUses(db, 1, secret1)...)
+		must(t, s, opTarget(db, 1))
+		retired := removing(opSecret(secret1, "key", ""))
+		if !deployed {
+			refused(t, s, "the end of a rotation that has missed a service", retired)
+			continue
+		}
+		failed := proto.CloneOf(retired)
+		failed.GetPutFile().Replaces = num(952).Bytes()
+		refused(t, s, "the end of a failed rotation that has missed a service", failed)
+		must(t, s, retired)
+	}
+}

@@ -38,13 +38,14 @@ func WithoutData(f *modelv1.File) *modelv1.File {
 	return &modelv1.File{
 		Meta: f.GetMeta(), Id: f.GetId(), Kind: f.GetKind(), Spec: f.GetSpec(), Removing: f.GetRemoving(),
 		Number: f.GetNumber(), First: f.GetFirst(), Rotation: f.GetRotation(), Replaces: f.GetReplaces(),
+		Deployed: f.GetDeployed(), Release: f.GetRelease(),
 	}
 }
 
-// putFile writes a secret or config. Its kind, name, version and data never change, so the operation
-// has data only for a new one. The removal does not start while a service uses the file. While only
-// previous revisions or services that are being removed use it, the file stays without a name, and
-// dropClaim deletes it after the last of them.
+// putFile writes a secret or config. Its kind, name and data never change, so the operation has data only for a new one. Its
+// number changes only when it gets the name again. The removal does not start while a service uses the file, unless a
+// deployment has replaced it. While revisions use a removed file, it stays without a name, and dropClaim deletes it after the
+// last of them.
 func (s *state) putFile(f *modelv1.File) *Conflict {
 	kind := KindOfFile(f.GetKind())
 	if kind == 0 {
@@ -58,20 +59,42 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 		if old.GetKind() != f.GetKind() || old.GetSpec().GetName() != f.GetSpec().GetName() || len(f.GetData()) > 0 {
 			return conflictf(kind, f.GetId(), "has a name and data that cannot change")
 		}
-		f.Data, f.Number, f.First = old.GetData(), old.GetNumber(), old.GetFirst()
+		f.Data, f.First = old.GetData(), old.GetFirst()
+		if getsName := old.GetRemoving() && !f.GetRemoving(); !getsName {
+			f.Number = old.GetNumber()
+		}
 	}
 	if f.GetRemoving() {
 		if bad := s.checkNoVolumeSecret(f.GetId()); bad != nil {
 			return bad
 		}
 		for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), asID(f.GetId()).String()+"/") {
-			if s.usesFile(s.service(c.GetOwner()), f.GetId()) {
+			if s.usesFile(s.service(c.GetOwner()), f.GetId()) && !s.isReplacedByDeployment(f) {
 				return conflictf(kind, f.GetId(), "is in use by %s", asID(c.GetOwner()))
 			}
 		}
 	}
 	f.Meta = s.newMeta(old.GetMeta())
 	put(s, &s.files, f, fileChange(f))
+	return nil
+}
+
+// isReplacedByDeployment reports whether a deployment has given the name of f to another version. Services keep f until the
+// deployment updates them. The next version of a failed rotation has never had the name.
+func (s *state) isReplacedByDeployment(f *modelv1.File) bool {
+	named := (&Snapshot{state: s}).NamedFile(f.GetKind(), f.GetSpec().GetName())
+	return named.GetDeployed() && !bytes.Equal(named.GetId(), f.GetId()) && len(f.GetReplaces()) == 0
+}
+
+// NamedFile returns the version of a secret or config that has the name, or nil.
+func (s *Snapshot) NamedFile(kind modelv1.FileKind, name string) *modelv1.File {
+	claim := ClaimConfigName
+	if kind == modelv1.FileKind_FILE_KIND_SECRET {
+		claim = ClaimSecretName
+	}
+	if x, held := s.Holder(claim, name); held {
+		return s.File(x)
+	}
 	return nil
 }
 

@@ -111,6 +111,15 @@ func CheckSecretRemoval(snap *store.Snapshot, f *modelv1.File) error {
 	return nil
 }
 
+// CheckSecretDeployment returns an error if a cluster volume has the secret. Only a rotation gives a volume another version.
+func CheckSecretDeployment(snap *store.Snapshot, f *modelv1.File) error {
+	secret := f.GetSpec().GetName()
+	if name := UserOfSecret(snap, f.GetId()).GetSpec().GetName(); name != "" {
+		return refuse("replace its data first with: ctl secret rotate "+secret+" FILE", "a deployment cannot change secret %s, because volume %s uses it", secret, name)
+	}
+	return nil
+}
+
 // ReplaceSecret gives v the version of a secret with the id to, in place of the one with the id from.
 func ReplaceSecret(tx *store.Tx, v *modelv1.ClusterVolume, from, to []byte) error {
 	v = proto.CloneOf(v)

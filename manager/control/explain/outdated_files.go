@@ -11,6 +11,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// stackLabel has the name of the stack to which an object belongs.
+const stackLabel = "com.docker.stack.namespace"
+
 // outdatedFiles adds the secrets and configs of which a service uses an older version.
 func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 	if svc.GetOneOff() != nil { // it keeps its versions, and cannot change
@@ -18,6 +21,15 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 	}
 	name := svc.GetSpec().GetName()
 	for _, f := range lookup.OutdatedFiles(e.snap, e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()) {
+		text := fmt.Sprintf("%s: it uses an older version of %s", name, f.Object)
+		stored := fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt()))
+		stack := f.Current.GetSpec().GetLabels()[stackLabel]
+		inSameStack := stack != "" && stack == svc.GetSpec().GetLabels()[stackLabel]
+		if f.Current.GetDeployed() && inSameStack && shell.IsVisible(stack) {
+			e.add(rankDegraded, text, "ctl stack deploy -c FILE "+shell.Quote(stack), stored,
+				"the last deployment has not reached the service, or was rolled back; if the data of that deployment is wrong, correct the file first")
+			continue
+		}
 		rotate := fmt.Sprintf("ctl %s rotate %s FILE", filespec.Noun(f.Current.GetKind()), f.Current.GetSpec().GetName())
 		command := rotate
 		if !slices.ContainsFunc(f.Flags, func(word string) bool { return !shell.IsVisible(word) }) {
@@ -27,8 +39,7 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 			}
 			command = strings.Join(append(words, name), " ")
 		}
-		e.add(rankDegraded, fmt.Sprintf("%s: it uses an older version of %s", name, f.Object), command,
-			fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt())),
+		e.add(rankDegraded, text, command, stored,
 			"if the data of the current version is wrong, replace it instead: "+rotate)
 	}
 }

@@ -15,23 +15,41 @@ func PreviousRelease(snap *store.Snapshot, svc *modelv1.Service) uint64 {
 	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
 	target := snap.Revision(x, svc.GetTarget()).GetTemplate()
 	for _, number := range []uint64{svc.GetPrevious(), svc.GetPreviousRelease()} {
-		if r := snap.Revision(x, number); r != nil && !filespec.SameRelease(r.GetTemplate(), target) {
+		if r := snap.Revision(x, number); r != nil && !SameRelease(snap, r.GetTemplate(), target) {
 			return number
 		}
 	}
 	return 0
 }
 
-// CurrentFile returns the version of a secret or config that has the name, or nil.
-func CurrentFile(snap *store.Snapshot, kind modelv1.FileKind, name string) *modelv1.File {
-	claim := store.ClaimConfigName
-	if kind == modelv1.FileKind_FILE_KIND_SECRET {
-		claim = store.ClaimSecretName
+// SameRelease reports whether two templates differ at most in rotations and forced restarts.
+func SameRelease(snap *store.Snapshot, a, b *modelv1.TaskTemplate) bool {
+	for _, r := range a.GetConfigs() {
+		for _, other := range b.GetConfigs() {
+			if r.GetTarget() == other.GetTarget() && filespec.OfOtherReleases(fileOf(snap, r), fileOf(snap, other)) {
+				return false
+			}
+		}
 	}
-	if x, held := snap.Holder(claim, name); held {
-		return snap.File(x)
+	return filespec.DifferOnlyInVersions(a, b)
+}
+
+// fileOf returns the version to which r refers, or nil if it is deleted.
+func fileOf(snap *store.Snapshot, r *modelv1.FileReference) *modelv1.File {
+	x, _ := id.FromBytes(r.GetFile()) // a zero id matches no file
+	return snap.File(x)
+}
+
+// ConfigsOfPreviousRelease returns the configs that a deployment has replaced since the previous release of a service. A
+// rollback to that release needs their data.
+func ConfigsOfPreviousRelease(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.FileReference) {
+	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
+	for _, r := range snap.Revision(x, svc.GetPreviousRelease()).GetTemplate().GetConfigs() {
+		if filespec.OfOtherReleases(fileOf(snap, r), snap.NamedFile(modelv1.FileKind_FILE_KIND_CONFIG, r.GetName())) {
+			out = append(out, r)
+		}
 	}
-	return nil
+	return out
 }
 
 // An OutdatedFile is a secret or config of which a template has an older version than the current one.
@@ -49,11 +67,10 @@ type OutdatedFile struct {
 func OutdatedFiles(snap *store.Snapshot, t *modelv1.TaskTemplate) (out []OutdatedFile) {
 	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
 		for _, r := range filespec.ReferencesOf(kind, t) {
-			used, _ := id.FromBytes(r.GetFile()) // a zero id matches no file
-			if !snap.File(used).GetRemoving() {  // it is the current version, or the next one
+			if !fileOf(snap, r).GetRemoving() { // it is the current version, or the next one
 				continue
 			}
-			current := CurrentFile(snap, kind, r.GetName())
+			current := snap.NamedFile(kind, r.GetName())
 			if current == nil || current.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING {
 				continue
 			}

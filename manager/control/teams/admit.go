@@ -38,10 +38,12 @@ func AdmitFile(tx *store.Tx, kind string, spec *modelv1.FileSpec, unwritten int)
 	})
 }
 
-// AdmitVersion is Admit for the next version of a secret or config.
-func AdmitVersion(tx *store.Tx, kind, name string) error {
+// AdmitVersion is Admit for the next version of a secret or config. unwritten is as in AdmitFile.
+func AdmitVersion(tx *store.Tx, kind, name string, unwritten int) error {
 	return check(tx, kind, name, func(team *modelv1.Team, c *teamspec.Check) error {
-		c.NextVersion(UseOf(tx.Snapshot, team))
+		after := UseOf(tx.Snapshot, team)
+		after.FileBytes += int64(unwritten)
+		c.NextVersion(after)
 		return tx.RenewTeamUse(team)
 	})
 }

@@ -39,7 +39,8 @@ var openMethods = map[string]string{
 	"GetCluster": "", "ListNodes": "", "GetNode": `ref: "dev02"`, "ListTeams": "", "GetTeam": `ref: "shop"`, "WatchEvents": "since: 1",
 	"CreateService": createWeb + "|" + createDatabase, "UpdateService": updateWeb, "PreviewService": "update {" + updateWeb + "}", "RemoveService": `ref: "shop_web"`,
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
-		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}}`,
+		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}} |
+		changes {deploy_file {kind: FILE_KIND_CONFIG ref: "shop_conf" size: 1}}`,
 	"PromoteService": `ref: "shop_try" revision: 2`,
 	"ListServices":   "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
 	"ListServiceCertificates": ` | ref: "shop_web"`,
@@ -52,6 +53,7 @@ var openMethods = map[string]string{
 	"RotateSecret": `ref: "shop_key" data: "a" | ref: "shop_key" data: "\0" if_changed: true`, "GetSecretRotation": `ref: "shop_key"`, "RemoveSecret": `ref: "shop_idle"`,
 	"CreateConfig": `spec {name: "shop_new"} data: "a"`, "ListConfigs": "", "GetConfig": `ref: "shop_conf"`, "UpdateConfig": `ref: "shop_conf" version: CONF_VERSION`,
 	"RotateConfig": `ref: "shop_conf" data: "a"`, "RemoveConfig": `ref: "shop_idle"`,
+	"CompareFile": `kind: FILE_KIND_SECRET ref: "shop_key" data: "a"`, "DeployFile": `kind: FILE_KIND_CONFIG ref: "shop_conf" data: "a"`,
 	"CreateVolume": `name: "shop_new" node: "dev02"`, "ListVolumes": "", "GetVolume": `ref: "shop_data"`, "RemoveVolume": `ref: "shop_data"`,
 	"MoveVolume": `ref: "shop_idle" node: "dev03"`, "UnpinVolume": `ref: "shop_idle"`,
 	"ListClusterVolumes": "", "GetClusterVolume": `ref: "shop_disk"`,
