@@ -172,7 +172,7 @@ func (s *Server) updateConfig(r *http.Request) (response, error) {
 	}
 	if len(in.Data) > 0 && !bytes.Equal(in.Data, now.GetConfig().GetData()) {
 		return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "config %s: only updates to Labels are allowed, and the data differs", in.Name),
-			"create a config with another name, or replace the data in all services: ctl config rotate "+in.Name+" FILE")
+			"create a config with another name, deploy its stack with ctl stack deploy, or replace the data in all services: ctl config rotate "+in.Name+" FILE")
 	}
 	_, err = s.api.UpdateConfig(r.Context(), &controlv1.UpdateConfigRequest{RequestId: requestID(), Ref: ref, Version: version, Spec: fileSpec(in.Annotations, in.Templating)})
 	return response{}, err

@@ -8,11 +8,13 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // addCanaries puts the number of canaries in the stack files into an update that can have a new revision. revises is true if the
-// templates differ visibly. Only a promotion widens a revision that has canaries, and a deployment never narrows it.
-func (u *update) addCanaries(old *controlv1.ServiceView, n uint64, revises bool) {
+// templates differ visibly, and undoes if the update returns to the current revision. Only a promotion widens a revision
+// that has canaries, and a deployment never narrows it.
+func (u *update) addCanaries(old *controlv1.ServiceView, n uint64, revises, undoes bool) {
 	r := rollout.Of(old.GetService())
 	idle := old.GetService().GetTarget() == old.GetService().GetCurrent()
 	switch {
@@ -22,7 +24,7 @@ func (u *update) addCanaries(old *controlv1.ServiceView, n uint64, revises bool)
 		u.request.Canaries = n
 	}
 	if u.leavesCanaries = r.Canaries > 0; revises {
-		u.leavesCanaries = u.request.GetCanaries() > 0 && (idle || !u.undoes(old))
+		u.leavesCanaries = u.request.GetCanaries() > 0 && (idle || !undoes)
 	}
 	if revises && u.leavesCanaries {
 		u.differences = append(u.differences, difference{"~", "update", "all tasks", fmt.Sprintf("%d until the promotion", u.request.GetCanaries())})
@@ -30,10 +32,10 @@ func (u *update) addCanaries(old *controlv1.ServiceView, n uint64, revises bool)
 	u.goal.Update = u.goal.Update || r.Canaries > 0 && !r.AwaitsPromotion // an earlier deployment has begun it
 }
 
-// undoes reports whether u returns from an unfinished update to the current revision, which needs no promotion.
-func (u *update) undoes(old *controlv1.ServiceView) bool {
-	svc := old.GetService()
-	return svc.GetPrevious() == svc.GetCurrent() && maps.Equal(templateSettings(old.GetPreviousTemplate()), templateSettings(u.request.GetTemplate()))
+// undoes reports whether a template returns from an unfinished update to the current revision, which needs no promotion.
+func (d *deployment) undoes(old *controlv1.ServiceView, wanted *modelv1.TaskTemplate) bool {
+	svc, previous := old.GetService(), old.GetPreviousTemplate()
+	return svc.GetPrevious() == svc.GetCurrent() && maps.Equal(templateSettings(previous), templateSettings(wanted)) && len(d.otherVersions(previous, wanted)) == 0
 }
 
 // postponeRemovals returns none of the removals if one of the services has canaries after its action. Most tasks then keep a

@@ -21,6 +21,9 @@ func deployFlags() []cli.Flag {
 		ignoreFlag(),
 		&cli.BoolFlag{Name: "prune", Usage: "remove the services of the stack that the files do not contain"},
 		&cli.StringFlag{Name: "resolve-image", Value: resolveAlways, Usage: "always, changed or never: update the digests of all images, only of those that the files have changed, or of none"},
+		&cli.BoolFlag{Name: secretsFlag, Usage: "apply the changed data of secrets too, not only that of configs"},
+		&cli.BoolFlag{Name: sharedFlag, Usage: "apply changed data that services outside the stack use, and update these services too"},
+		&cli.BoolFlag{Name: rotatedFlag, Usage: "replace the data of a secret or config that was rotated since the last deployment"},
 		&cli.BoolFlag{Name: "with-registry-auth", Usage: "send the credentials for the images' registries from the Docker configuration"},
 	}
 }
@@ -53,15 +56,13 @@ func deploy(s *iostreams.Streams) *cli.Command {
 		Usage:     "create a stack from stack files, or update it",
 		ArgsUsage: "STACK",
 		Description: "Stack files have the format of docker compose. The command checks them completely before it creates the first object, " +
-			"and names each fault with its line. It deploys the services in the order of depends_on, and waits until all have converged.",
+			"and names each fault with its line. It deploys the services in the order of depends_on, and waits until all have converged. " +
+			"A service gets its changed configs in the same update as its other changes.",
 		Flags:  append(deployFlags(), converge.Flags()...),
 		Before: checkDeployFlags,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			d, err := newDeployment(ctx, c, api)
+			d, err := newDeployment(ctx, c, api, false)
 			if err != nil {
-				return err
-			}
-			if err := d.checkSecrets(ctx); err != nil {
 				return err
 			}
 			actions, err := d.plan(ctx)
@@ -81,11 +82,11 @@ func diff(s *iostreams.Streams) *cli.Command {
 		Name:        "diff",
 		Usage:       "show what a deployment of stack files would change",
 		ArgsUsage:   "STACK",
-		Description: "The data of secrets is not compared, because the managers return it to no one. The values of environment variables are not shown.",
+		Description: "A line with ! names a flag that the deployment needs. The data of secrets and configs and the values of environment variables are not shown.",
 		Flags:       append(deployFlags(), conn.TimeoutFlag(conn.TaskTimeout)),
 		Before:      checkDeployFlags,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			d, err := newDeployment(ctx, c, api)
+			d, err := newDeployment(ctx, c, api, true)
 			if err != nil {
 				return err
 			}
@@ -94,17 +95,8 @@ func diff(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			for _, a := range actions {
-				if a.object == "" {
-					continue
-				}
-				if err := s.Println("%s %s", a.sign, a.object); err != nil {
-					return err
-				}
-				for _, x := range a.differences {
-					if strings.Contains(x.name, stackLabel) {
-						continue
-					}
-					if err := s.Println("    %s", x); err != nil {
+				for _, line := range a.diffLines() {
+					if err := s.Println("%s", line); err != nil {
 						return err
 					}
 				}
@@ -112,6 +104,23 @@ func diff(s *iostreams.Streams) *cli.Command {
 			return nil
 		}),
 	}
+}
+
+// diffLines returns what "stack diff" prints for the action.
+func (a action) diffLines() []string {
+	if a.object == "" {
+		return nil
+	}
+	lines := []string{a.sign + " " + a.object}
+	for _, x := range a.differences {
+		if !strings.Contains(x.name, stackLabel) {
+			lines = append(lines, "    "+x.String())
+		}
+	}
+	for _, note := range a.notes {
+		lines = append(lines, "    ! "+note)
+	}
+	return lines
 }
 
 func config(s *iostreams.Streams) *cli.Command {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/filespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -27,12 +28,16 @@ type deployment struct {
 	api    *conn.Conn
 	images *resolver.Resolver
 	have   state
+	// onlyShows reports that the command is "stack diff", which changes nothing.
+	onlyShows bool
+	// versions has the data for the secrets and configs of the stack that exist.
+	versions []*version
 	// deployed lists the services that are unchanged or were just changed, until the wait for them begins.
 	deployed []progress.Member
 }
 
 // newDeployment reads and checks the stack files, and then compares them with the swarm. It changes nothing.
-func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn) (*deployment, error) {
+func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn, onlyShows bool) (*deployment, error) {
 	files, err := load(ctx, c, api.Streams(), c.Args().First())
 	if err != nil {
 		return nil, err
@@ -40,11 +45,14 @@ func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn) (*deploy
 	if err := conn.NeedFeatureLevel(ctx, api, iostreams.CommandPath(c.Command.HelpName), featurelevel.Second); err != nil {
 		return nil, err
 	}
-	d := &deployment{source: files, c: c, api: api, images: resolver.New(api)}
+	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows}
 	if d.have, err = readState(ctx, api, d.Stack); err != nil {
 		return nil, err
 	}
-	return d, d.checkState(ctx)
+	if err := d.checkState(ctx); err != nil {
+		return nil, errors.Join(d.err(), err)
+	}
+	return d, nil
 }
 
 func (d *deployment) streams() *iostreams.Streams { return d.api.Streams() }
@@ -55,6 +63,8 @@ type action struct {
 	sign        string // "+" for a new object, "~" for a changed one, "-" for a removed one
 	object      string // "service shop_web"
 	differences []difference
+	// notes name the flags that the change needs.
+	notes []string
 	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
 	service   string
 	dependsOn []stackspec.Dependency
@@ -87,7 +97,7 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	if d.c.Bool("prune") {
 		removals = d.postponeRemovals(d.prunedServices(), services)
 	}
-	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), removals, services)
+	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles(), removals, services, d.outsideUpdates(services))
 	err := d.dryRun(ctx, actions)
 	return actions, errors.Join(d.err(), err)
 }
@@ -147,28 +157,37 @@ func (d *deployment) newFiles() (actions []action) {
 	return actions
 }
 
-// existingFiles updates the labels of secrets and configs. Their data is already checked.
+// existingFiles updates the labels and the data of secrets and configs.
 func (d *deployment) existingFiles() (actions []action) {
 	for _, f := range d.Files {
-		name := f.Spec.GetName()
-		have := d.have.files(f.Kind)[name]
+		have := d.have.files(f.Kind)[f.Spec.GetName()]
 		if f.External || have == nil {
 			continue
 		}
-		differences := compare(labelSettings(have.GetSpec().GetLabels()), labelSettings(f.Spec.GetLabels()))
-		if len(differences) == 0 {
-			continue
+		a := action{path: f.Path, differences: compare(labelSettings(have.GetSpec().GetLabels()), labelSettings(f.Spec.GetLabels()))}
+		if len(a.differences) > 0 {
+			a.do = d.updateLabels(have, f.Spec.GetLabels())
 		}
-		object := "config " + name
-		ref, version, spec := formatter.ID(have.GetId()), have.GetMeta().GetVersion(), &modelv1.FileSpec{Labels: f.Spec.GetLabels()}
-		do := call(d.api, controlv1.ControlClient.UpdateConfig, &controlv1.UpdateConfigRequest{RequestId: conn.RequestID(), Ref: ref, Version: version, Spec: spec})
-		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
-			object = "secret " + name
-			do = call(d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(), Ref: ref, Version: version, Spec: spec})
+		if v := d.versionOf(f.Kind, f.Spec.GetName()); v != nil {
+			d.addVersion(&a, v)
 		}
-		actions = append(actions, action{step: step{"Updating " + object, do}, sign: "~", object: object, differences: differences})
+		if len(a.differences) > 0 {
+			a.sign, a.object = "~", filespec.Noun(f.Kind)+" "+f.Spec.GetName()
+			a.text = "Updating " + a.object
+		}
+		if a.do != nil {
+			actions = append(actions, a)
+		}
 	}
 	return actions
+}
+
+func (d *deployment) updateLabels(f *modelv1.File, labels map[string]string) func(context.Context) error {
+	ref, version, spec := formatter.ID(f.GetId()), f.GetMeta().GetVersion(), &modelv1.FileSpec{Labels: labels}
+	if f.GetKind() == modelv1.FileKind_FILE_KIND_SECRET {
+		return call(d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(), Ref: ref, Version: version, Spec: spec})
+	}
+	return call(d.api, controlv1.ControlClient.UpdateConfig, &controlv1.UpdateConfigRequest{RequestId: conn.RequestID(), Ref: ref, Version: version, Spec: spec})
 }
 
 func labelSettings(labels map[string]string) settings {

@@ -131,7 +131,7 @@ func (seq *sequence) giveUp(a action, failed string) {
 	seq.givenUp[a.service] = failed
 	switch {
 	case a.do == nil:
-	case seq.have.services[a.service] == nil:
+	case a.sign == "+":
 		seq.streams().Info("service %s is not created, because service %s has failed", a.service, failed)
 	default:
 		seq.streams().Info("service %s stays unchanged, because service %s has failed", a.service, failed)

@@ -58,7 +58,8 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
 		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
-	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, u) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
+	plan := func(now *controlv1.ServiceView) (update, error) { return d.newUpdate(now, s) }
+	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, u, plan) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
 	u.request.RegistryAuth, a.change = auth, &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}}
 	if len(u.differences) > 0 {
 		a.text, a.sign, a.object = "Updating service "+name, "~", "service "+name
@@ -110,34 +111,36 @@ func tagOf(image string) string {
 }
 
 func (d *deployment) createService(ctx context.Context, request *controlv1.CreateServiceRequest) error {
+	d.pinVersions(request.GetTemplate())
 	resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.CreateService, request)
 	if err != nil {
-		return err
+		return d.explainMissingVersion(ctx, request.GetSpec().GetName(), request.GetTemplate(), err)
 	}
 	d.streams().Warnings(resp.GetWarnings())
 	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName()})
 	return nil
 }
 
-// updateService sends an update. After a conflicting change it reads the service again and retries.
-func (d *deployment) updateService(ctx context.Context, s stackspec.Service, u update) error {
-	auth := u.request.GetRegistryAuth()
+// updateService sends an update. After a conflicting change it reads the service again, and retries with the update from plan.
+func (d *deployment) updateService(ctx context.Context, u update, plan func(*controlv1.ServiceView) (update, error)) error {
+	auth, name := u.request.GetRegistryAuth(), u.request.GetSpec().GetName()
 	for try := 1; ; try++ {
+		d.pinVersions(u.request.GetTemplate())
 		resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
-			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
+			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
 		if !conn.RetriesConflict(err, try) {
-			return err
+			return d.explainMissingVersion(ctx, name, u.request.GetTemplate(), err)
 		}
 		now, err := conn.Read(ctx, d.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: u.request.GetRef()})
 		if err != nil {
 			return err
 		}
-		if u, err = d.newUpdate(now.GetService(), s); err != nil {
+		if u, err = plan(now.GetService()); err != nil {
 			return err
 		}
 		u.request.RegistryAuth = auth
@@ -193,10 +196,12 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		return maps.Equal(before, wantedNetworks.with(templateSettings(t)))
 	})
 	after := wantedNetworks.with(templateSettings(template))
-	if d.have.team != nil && !maps.Equal(before, after) { // as the leader does
+	versions := d.otherVersions(wasTemplate, template)
+	if d.have.team != nil && (len(versions) > 0 || !maps.Equal(before, after)) { // as the leader does
 		teamspec.LimitTasks(template, wasTemplate)
 		after = wantedNetworks.with(templateSettings(template))
 	}
+	revises := len(versions) > 0 || !maps.Equal(before, after)
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
 		request.Spec = was
@@ -204,8 +209,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		spec.MinAvailable = new(uint64(0)) // without the field, the managers would keep the minimum
 	}
 	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)
-	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword, keptLimits: keptLimits}
-	if maps.Equal(before, after) {
+	differences = slices.Concat(differences, d.versionDifferences(old.GetService(), versions), compare(before, after))
+	u = update{request: request, differences: differences, hasPassword: hasPassword, keptLimits: keptLimits}
+	if !revises {
 		request.Template = nil
 		if u.hasPassword {
 			request.Template = withVolumeOptions(wasTemplate, template)
@@ -216,11 +222,12 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		u.differences = append(u.differences, difference{"~", "update", "paused", "continued"})
 	}
 	// An earlier deployment can have begun the update. Its old tasks do not meet a dependency.
-	// An update that is blocked may never end, so the service is not yet what the file describes.
+	// An update that is blocked may never end, and one with new data can still be rolled back, so the service is not yet what the
+	// file describes.
 	status := old.GetService().GetUpdate()
-	awaited := status.GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && (d.isAwaited(spec.GetName()) || status.GetBlocked() != "")
-	u.goal.Update = paused || awaited || u.hasPassword || !maps.Equal(before, after)
-	u.addCanaries(old, s.Canaries, !maps.Equal(before, after))
+	awaited := status.GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && (d.isAwaited(spec.GetName()) || status.GetBlocked() != "" || d.isGettingVersions(old))
+	u.goal.Update = paused || awaited || u.hasPassword || revises
+	u.addCanaries(old, s.Canaries, revises, d.undoes(old, template))
 	u.goal.NoRun = spec.GetSchedule() != nil
 	return u, nil
 }

@@ -6,7 +6,8 @@
 // names and labels, so that the docker command and ctl can manage the same stacks.
 //
 // Invariant: the first object is changed only after everything that can be checked before has been checked,
-// a service is changed only after its dependencies are met, and deploying the same files again changes nothing.
+// a service is changed at most once and only after its dependencies are met, and deploying the same files
+// again changes nothing.
 package stack
 
 import (

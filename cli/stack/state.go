@@ -4,15 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
@@ -31,6 +27,10 @@ type state struct {
 	networks map[string]*modelv1.Network
 	secrets  map[string]*modelv1.File
 	configs  map[string]*modelv1.File
+	// users are the services that use a version of these secrets and configs.
+	users []*controlv1.FileUser
+	// outside are those of the users that are not in the stack, and use a secret or config of the stack.
+	outside []*controlv1.ServiceView
 	// team owns the stack. It is nil for a stack of no team.
 	team *modelv1.TeamSpec
 }
@@ -41,6 +41,11 @@ func (s state) files(kind modelv1.FileKind) map[string]*modelv1.File {
 		return s.secrets
 	}
 	return s.configs
+}
+
+// usersOf returns the services that use a version of the secret or config named.
+func (s state) usersOf(named *modelv1.File) []*controlv1.FileUser {
+	return slices.DeleteFunc(slices.Clone(s.users), func(u *controlv1.FileUser) bool { return !bytes.Equal(u.GetFile(), named.GetId()) })
 }
 
 // readState reads the objects of the swarm that have the names of the stack's objects, and all services of
@@ -79,18 +84,18 @@ func readState(ctx context.Context, api *conn.Conn, stack *stackspec.Stack) (s s
 	}
 	fileName := func(f *modelv1.File) string { return f.GetSpec().GetName() }
 	if len(secrets) > 0 {
-		found, _, err := conn.ListSecrets(ctx, api, &controlv1.Filter{Names: secrets})
+		found, users, err := conn.ListSecrets(ctx, api, &controlv1.Filter{Names: secrets})
 		if err != nil {
 			return s, err
 		}
-		s.secrets = byName(found, fileName)
+		s.secrets, s.users = byName(found, fileName), users
 	}
 	if len(configs) > 0 {
-		found, _, err := conn.ListConfigs(ctx, api, &controlv1.Filter{Names: configs})
+		found, users, err := conn.ListConfigs(ctx, api, &controlv1.Filter{Names: configs})
 		if err != nil {
 			return s, err
 		}
-		s.configs = byName(found, fileName)
+		s.configs, s.users = byName(found, fileName), append(s.users, users...)
 	}
 	return s, nil
 }
@@ -113,13 +118,16 @@ func (d *deployment) checkState(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := d.checkOtherUsers(ctx); err != nil {
+		return err
+	}
 	var created []string
 	for _, s := range d.Services {
 		if old := d.have.services[s.Spec.GetName()]; old != nil {
 			d.fault(s.Path, checkSpecChange(old.GetService().GetSpec(), s))
 			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
-			d.warnOfOtherVersions(s.Path.With("secrets"), old.GetTemplate().GetSecrets(), d.have.secrets)
-			d.warnOfOtherVersions(s.Path.With("configs"), old.GetTemplate().GetConfigs(), d.have.configs)
+			d.warnOfOtherVersions(s.Path.With("secrets"), modelv1.FileKind_FILE_KIND_SECRET, old.GetTemplate())
+			d.warnOfOtherVersions(s.Path.With("configs"), modelv1.FileKind_FILE_KIND_CONFIG, old.GetTemplate())
 		} else {
 			created = append(created, s.Spec.GetName())
 		}
@@ -134,10 +142,14 @@ func (d *deployment) checkState(ctx context.Context) error {
 }
 
 // warnOfOtherVersions warns if a service uses another version of a secret or config than the one that has the name, as after a
-// rollback. A deployment compares only the names.
-func (d *deployment) warnOfOtherVersions(at stackspec.Path, used []*modelv1.FileReference, named map[string]*modelv1.File) {
-	for _, r := range used {
-		if f := named[r.GetName()]; f != nil && len(r.GetFile()) > 0 && !bytes.Equal(f.GetId(), r.GetFile()) {
+// rollback. A deployment compares only the names of those whose data it does not have, such as external ones.
+func (d *deployment) warnOfOtherVersions(at stackspec.Path, kind modelv1.FileKind, stored *modelv1.TaskTemplate) {
+	for _, r := range filespec.ReferencesOf(kind, stored) {
+		f := d.have.files(kind)[r.GetName()]
+		if f == nil || d.versionOf(kind, r.GetName()) != nil {
+			continue
+		}
+		if len(r.GetFile()) > 0 && !bytes.Equal(f.GetId(), r.GetFile()) {
 			d.streams().Warn(d.describe(stackspec.Fault{Path: at, Text: "the service uses another version of " + r.GetName() +
 				"; the next rotation, or a deployment that changes its containers, replaces it"}))
 		}
@@ -229,8 +241,7 @@ func (d *deployment) owns(labels map[string]string) bool {
 	return labels[stackspec.NamespaceLabel] == d.Name
 }
 
-// checkFile checks a secret or config that exists or must exist. Only the managers can compare the data of a
-// secret, see checkSecrets.
+// checkFile checks a secret or config that exists or must exist.
 func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 	kind, name := "secret", f.Spec.GetName()
 	if f.Kind == modelv1.FileKind_FILE_KIND_CONFIG {
@@ -252,14 +263,8 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 		d.fault(f.Path, fmt.Errorf("%s %s exists, and is not in stack %s; to use it, replace the other settings by: external: true, name: %s", kind, name, d.Name, name))
 	case have.GetSpec().GetTemplateDriver() != f.Spec.GetTemplateDriver():
 		d.fault(f.Path, fmt.Errorf("template_driver: that of %s %s never changes; give the %s another name", kind, name, kind))
-	case f.Kind == modelv1.FileKind_FILE_KIND_CONFIG:
-		resp, err := conn.Read(ctx, d.api, controlv1.ControlClient.GetConfig, &controlv1.GetConfigRequest{Ref: formatter.ID(have.GetId())})
-		if err != nil {
-			return err
-		}
-		if !bytes.Equal(resp.GetConfig().GetData(), f.Data) {
-			d.fault(f.Path, otherData(kind, name))
-		}
+	default:
+		return d.checkData(ctx, f, have)
 	}
 	return nil
 }
@@ -284,28 +289,4 @@ func (d *deployment) dropReferences(f stackspec.File) {
 			s.Template.Configs = slices.DeleteFunc(s.Template.GetConfigs(), refersTo(f))
 		}
 	}
-}
-
-func otherData(kind, name string) error {
-	return fmt.Errorf("the data of %s %s has changed; give the %s another name, or replace the data in all services with: ctl %s rotate %s FILE", kind, name, kind, kind, name)
-}
-
-// checkSecrets adds a fault for each existing secret whose data is not that of the stack. The managers return
-// the data to no one, but compare it when the labels of a secret change. Here they stay the same.
-func (d *deployment) checkSecrets(ctx context.Context) error {
-	for _, f := range d.Files {
-		have := d.have.secrets[f.Spec.GetName()]
-		if f.External || f.Kind != modelv1.FileKind_FILE_KIND_SECRET || have == nil || hasFault(d.Faults, f.Path) {
-			continue
-		}
-		_, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),
-			Ref: formatter.ID(have.GetId()), Version: have.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: have.GetSpec().GetLabels()}, SameData: f.Data})
-		switch {
-		case errdefs.IsInvalidArgument(err):
-			d.fault(f.Path, otherData("secret", f.Spec.GetName()))
-		case err != nil:
-			return errors.Join(d.err(), err)
-		}
-	}
-	return nil
 }

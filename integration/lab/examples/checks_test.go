@@ -115,7 +115,44 @@ func checkPipeline(e *example) {
 		e.Errorf("after a failed release: got the tasks %q, want %q", after, before)
 	}
 	e.follow(afterRun)
+	checkEditedConfig(e, job(image, script))
 	if users := e.Must("m1", "ctl user ls --format '{{.Name}}'"); strings.TrimPrefix(users, "pay-ci\n") != "" { // of another example
 		e.Errorf("got the logins %q after the jobs, want none", users)
 	}
+}
+
+// checkEditedConfig runs the job of the pipeline for commits that edit web.conf.
+func checkEditedConfig(e *example, job string) {
+	const (
+		page    = "curl -sS http://m1:30080/"
+		running = "ctl service ps -q --filter desired-state=running shop_web"
+	)
+	commit := func(edit string, wantCode int, wantText string) {
+		e.Helper()
+		e.Must("w1", e.inFolder("sed -i '"+edit+"' web.conf"))
+		if r := e.runSlow("w1", job); r.Code != wantCode || !strings.Contains(r.Stdout+r.Stderr, wantText) {
+			e.Fatalf("the job after %s: got the exit code %d, want %d and %q", edit, r.Code, wantCode, wantText)
+		}
+		e.Must("m1", e.inFolder(page), "The shop is closed\n")
+	}
+	commit("s/is open/is closed/", 0, "Updating config shop_web\nUpdating service shop_web\n")
+
+	// Neither a config that nginx refuses, nor a second run of that job, nor the reverted commit replaces a task.
+	before := e.Must("m1", running)
+	commit("s/listen/lissen/", 1, "rolled back")
+	commit("", 1, "rolled back")
+	commit("s/lissen/listen/", 0, "Updating config shop_web\n")
+	if after := e.Must("m1", running); after != before {
+		e.Errorf("after a broken config and its revert: got the tasks %q, want %q", after, before)
+	}
+
+	// Only the canary gets a config before the promotion. A rollback returns to the old one.
+	const configs = "for slot in 1 2; do ctl exec shop_web.$slot grep -o 'shop is [a-z]*' /etc/nginx/nginx.conf; done | sort | xargs"
+	e.Must("w1", e.inFolder(`sed -i 's/^    deploy:/    x-skep: {canary: 1}\n&/' stack.yml; sed -i 's/is closed/is new/' web.conf`))
+	if r := e.runSlow("w1", job); r.Code != 0 {
+		e.Fatalf("the job with a canary: exit code %d, want 0", r.Code)
+	}
+	e.Must("m1", configs, "shop is closed shop is new\n")
+	e.Must("m1", "ctl service promote shop_web && "+configs, "shop is new shop is new\n")
+	e.Must("m1", "ctl service rollback shop_web && "+configs, "shop is closed shop is closed\n")
 }
