@@ -21,9 +21,6 @@ var keyless = []struct {
 	// why is the reason for a row without keep.
 	why string
 }{
-	{field: "spec.schedule", keep: func(next, stored definition) {
-		next.spec.Schedule = stored.spec.GetSchedule()
-	}},
 	{field: "spec.restart.max_delay", keep: func(next, stored definition) {
 		servicespec.KeepMaxDelay(next.spec, stored.spec)
 	}},

@@ -117,7 +117,8 @@ func (d *deployment) createService(ctx context.Context, request *controlv1.Creat
 		return d.explainMissingVersion(ctx, request.GetSpec().GetName(), request.GetTemplate(), err)
 	}
 	d.streams().Warnings(resp.GetWarnings())
-	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName()})
+	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil}
+	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
 	return nil
 }
 
@@ -175,6 +176,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if err != nil {
 		return u, err
 	}
+	spec.Schedule = scheduleAfter(was, spec)
 	keepKeyless(definition{spec, template}, definition{was, wasTemplate})
 	keptLimits := portspec.LimitsOf(portspec.All(was, wasTemplate), old.GetPreviousTemplate()).Keep(portspec.All(spec, template))
 	template.Container.Userns = containerspec.RequestedUserns(template.GetContainer().GetUserns(), wasTemplate.GetContainer().GetUserns())

@@ -71,6 +71,13 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.FileReference.file":         hidden,
 	"skep.model.v1.FileReference.template":     hidden,
 
+	"skep.model.v1.ServiceSpec.schedule": "x-skep",
+	"skep.model.v1.Schedule.cron":        "schedule",
+	"skep.model.v1.Schedule.timezone":    "schedule-timezone",
+	"skep.model.v1.Schedule.overlap":     "schedule-overlap",
+	"skep.model.v1.Schedule.deadline":    "schedule-deadline",
+	"skep.model.v1.Schedule.keep":        "schedule-keep",
+
 	"skep.model.v1.ContainerSpec.no_new_privileges": "security_opt.no-new-privileges",
 	"skep.model.v1.ContainerSpec.csi_node":          "x-skep.csi-node",
 	"skep.model.v1.ContainerSpec.csi_controller":    "x-skep.csi-controller",

@@ -19,7 +19,8 @@ import (
 // ownKey has the settings of a service that Compose lacks. Other programs ignore keys that begin with "x-".
 const ownKey = "x-skep"
 
-const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity, min-available and no-health-helper"
+const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity, " +
+	"max-concurrent, min-available, no-health-helper, schedule, schedule-deadline, schedule-keep, schedule-overlap and schedule-timezone"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -29,6 +30,7 @@ func (t *translator) setExtension(out *Service, value any) {
 	} else if !isMapping && value != nil {
 		t.unsupported(out.Path.With(ownKey), "want a mapping with some of the keys %s", ownKeys)
 	}
+	schedule := make(map[string]string)
 	for _, key := range slices.Sorted(maps.Keys(own)) {
 		switch at, text := out.Path.With(ownKey, key), fmt.Sprint(own[key]); key { // a variable gives a text
 		case "canary":
@@ -49,10 +51,14 @@ func (t *translator) setExtension(out *Service, value any) {
 			t.setProbe(at, out.Template.GetContainer(), containerspec.ParseTCPProbe, text)
 		case "identity":
 			out.Template.Identity = t.identity(at, own[key])
+		case "max-concurrent":
+			t.setMaxConcurrent(at, out.Spec, text)
 		case "min-available":
 			t.setMinAvailable(at, out, text)
 		case "no-health-helper":
 			t.setNoHealthHelper(at, out.Template.GetContainer(), text)
+		case scheduleKey, "schedule-deadline", "schedule-keep", "schedule-overlap", "schedule-timezone":
+			schedule[key] = text
 		default:
 			if len(clientsIn(key, own[key])) > 0 {
 				t.misplacedLimit(at)
@@ -61,6 +67,7 @@ func (t *translator) setExtension(out *Service, value any) {
 			}
 		}
 	}
+	t.setSchedule(out.Path.With(ownKey), out.Spec, schedule)
 	if value, ok := own[allowLoopbackKey]; ok {
 		t.allowLoopback(out.Path.With(ownKey, allowLoopbackKey), out.Template.GetContainer().GetHealth().GetProbe(), fmt.Sprint(value))
 	}

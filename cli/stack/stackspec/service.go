@@ -56,6 +56,9 @@ func (t *translator) setMode(at Path, out *modelv1.ServiceSpec, s types.ServiceC
 		t.fault(at.With("deploy", "replicas"), "%d: want 0 or more", number)
 	}
 	replicas := uint64(max(0, number)) //nolint:gosec // not negative
+	if d.Mode == "" && hasSchedule(s.Extensions[ownKey]) { // as with --schedule
+		d.Mode = "replicated-job"
+	}
 	switch d.Mode {
 	case "", "replicated":
 		out.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: replicas}}

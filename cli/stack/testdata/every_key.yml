@@ -86,9 +86,11 @@ services:
     deploy: {mode: global}
   migrate:
     image: migrate:1
+    x-skep: {max-concurrent: 1}
     deploy: {mode: replicated-job, replicas: 2}
   clean:
     image: clean:1
+    x-skep: {schedule: "0 3 * * *", schedule-timezone: Europe/Berlin, schedule-overlap: queue, schedule-deadline: 4h, schedule-keep: 3}
     deploy: {mode: global-job}
 volumes:
   data: {driver: local, driver_opts: {type: tmpfs, device: tmpfs}}
