@@ -110,7 +110,9 @@ func (s source) checkObjects() {
 		}
 	}
 	for _, f := range s.Files {
-		if !f.External {
+		if f.Supplied {
+			addFault(f.Path, filespec.Check(f.Kind, f.Spec, placeholder()))
+		} else if !f.External {
 			addFault(f.Path, filespec.Check(f.Kind, f.Spec, f.Data))
 		}
 	}

@@ -330,6 +330,7 @@ func (f *File) locate(err error) error {
 	for _, file := range f.details.ConfigFiles {
 		text = strings.ReplaceAll(text, "validating "+file.Filename+": ", "")
 	}
+	text = strings.Replace(text, "one of file|environment must be set", "no data: want file, environment, or external: true", 1)
 	var faults []error
 	for _, m := range wrongValue().FindAllStringSubmatch(text, -1) {
 		path := strings.Split(m[1], ".")

@@ -186,10 +186,11 @@ func (t *translator) checkChosenKeys(at Path, mapping reflect.Value) {
 func (t *translator) checkExtension(at Path, key string, value any) {
 	isService := len(at) == 2 && at[0] == "services"
 	isPort := len(at) == 4 && at[0] == "services" && at[2] == "ports"
+	isSecret := len(at) == 2 && at[0] == "secrets"
 	switch {
 	case !isOwnKey(key):
 		t.checkForeignLimit(at, key, value)
-	case key == ownKey && (isService || isPort):
+	case key == ownKey && (isService || isPort || isSecret):
 	case isPort:
 		t.fault(at.With(key), "want the key x-skep, such as x-skep: {from: [192.168.7.0/24]}")
 	case len(clientsIn(key, value)) > 0:

@@ -2,6 +2,7 @@ package stackspec
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -40,7 +41,26 @@ func (t *translator) file(at Path, kind modelv1.FileKind, f types.FileObjectConf
 	if !out.External {
 		out.Spec.Labels, out.Spec.TemplateDriver, out.Data = t.labels(f.Labels), f.TemplateDriver, t.data(at, f)
 	}
+	if own, has := f.Extensions[ownKey]; has && kind == modelv1.FileKind_FILE_KIND_SECRET {
+		out.Supplied = t.isSupplied(at.With(ownKey), own, out.External)
+	}
 	t.out.Files = append(t.out.Files, out)
+}
+
+// isSupplied translates x-skep of a secret. Its faults cannot be ignored, because a deployment could then replace the data of
+// the supplier.
+func (t *translator) isSupplied(at Path, extension any, external bool) bool {
+	own, _ := extension.(map[string]any)
+	value, has := own["supplied"]
+	if !has || len(own) > 1 {
+		t.fault(at, "want x-skep: {supplied: true}")
+		return false
+	}
+	supplied := choose(t, at.With("supplied"), fmt.Sprint(value), map[string]bool{"true": true, "false": false})
+	if supplied && !external {
+		t.fault(at.With("supplied"), "the data of such a secret does not come from the stack; replace file or environment by external: true")
+	}
+	return supplied && external
 }
 
 // data returns the bytes of a secret or config, unchanged.

@@ -76,6 +76,8 @@ type File struct {
 	Data []byte
 	// External reports that the object does not belong to the stack. It then has no data.
 	External bool
+	// Supplied reports that a supplier gives an external secret its data. A deployment creates the secret if it is missing.
+	Supplied bool
 }
 
 // A Service is a service of the stack. Its template refers to secrets and configs by name, and has no
