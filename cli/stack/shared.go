@@ -54,13 +54,6 @@ func (d *deployment) checkOutsideUsers(v *version) {
 	} else if len(names) > 0 && !d.c.Bool(sharedFlag) {
 		d.warn(v.Path, "services outside the stack use an older version of %s: %s; to update them too, add --%s", v.object(), strings.Join(names, ", "), sharedFlag)
 	}
-	if !v.hiddenUser {
-		return
-	}
-	if v.changes() {
-		d.needFlag(v, sharedFlag, fmt.Sprintf("the data of %s has changed, and a service outside your teams uses it", v.object()), "change it only for the other services")
-	}
-	d.warn(v.Path, `a service outside your teams keeps an older version of %s; an admin finds it with "ctl swarm check"`, v.object())
 }
 
 // warnOfLeftServices names the services of the stack that keep another version than v, because the deployment does not change them.
@@ -79,11 +72,11 @@ func (d *deployment) warnOfLeftServices(v *version) {
 func (d *deployment) outsideUpdates(services []action) (actions []action) {
 	lacksFlag := func(v *version) bool { return !v.changes() && !d.c.Bool(sharedFlag) } // for changed data, a fault or a note names the flag
 	for _, s := range d.have.outside {
-		name, spec, r := nameOf(s), s.GetService().GetSpec(), rollout.Of(s.GetService())
+		service, spec, r := nameOf(s), s.GetService().GetSpec(), rollout.Of(s.GetService())
 		versions := slices.DeleteFunc(d.otherVersions(s.GetTemplate(), s.GetTemplate()), lacksFlag)
 		if len(versions) == 0 {
 			if d.c.Bool(sharedFlag) && (r.InProgress || r.Paused) && d.isGettingVersions(s) { // an earlier deployment has begun the update
-				d.deployed = append(d.deployed, progress.Member{ID: string(s.GetService().GetId()), Name: name, Goal: progress.Goal{Update: true}})
+				d.deployed = append(d.deployed, progress.Member{ID: string(s.GetService().GetId()), Name: service, Goal: progress.Goal{Update: true}})
 			}
 			continue
 		}
@@ -91,18 +84,18 @@ func (d *deployment) outsideUpdates(services []action) (actions []action) {
 		dependsOn, canary := d.firstUsers(versions, services)
 		switch {
 		case r.Paused || r.Canaries > 0:
-			d.fault(at, fmt.Errorf(`service %s uses %s, and its update waits for an operator; "ctl explain %s" shows how to complete or undo it`, name, versions[0].object(), name))
+			d.fault(at, fmt.Errorf(`service %s uses %s, and its update waits for an operator; "ctl explain %s" shows how to complete or undo it`, service, versions[0].object(), service))
 		case servicemode.IsJob(spec) && spec.GetSchedule() == nil:
-			d.warn(at, `job %s keeps an older version of %s, because an update would run the job; "ctl explain %s" shows how to update it`, name, versions[0].object(), name)
+			d.warn(at, `job %s keeps an older version of %s, because an update would run the job; "ctl explain %s" shows how to update it`, service, versions[0].object(), service)
 		case canary != "":
-			d.streams().Warn("service " + name + " is not updated, because " + canary + hasCanary(canary))
+			d.streams().Warn("service " + service + " is not updated, because " + canary + hasCanary(canary))
 		default:
 			plan := func(now *controlv1.ServiceView) (update, error) { return d.newOutsideUpdate(now, versions), nil }
 			u := d.newOutsideUpdate(s, versions)
 			actions = append(actions, action{
-				step: step{"Updating service " + name, func(ctx context.Context) error { return d.updateService(ctx, u, plan) }},
-				sign: "~", object: "service " + name, differences: u.differences, service: name, dependsOn: dependsOn,
-				path: at.With("service " + name), change: &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}},
+				step: step{"Updating service " + service, func(ctx context.Context) error { return d.updateService(ctx, u, plan) }},
+				sign: "~", object: "service " + service, differences: u.differences, service: service, dependsOn: dependsOn,
+				path: at.With("service " + service), change: &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}},
 			})
 		}
 	}

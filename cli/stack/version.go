@@ -34,8 +34,6 @@ type version struct {
 	id []byte
 	// deployable reports that the managers can store the data for a deployment.
 	deployable bool
-	// hiddenUser reports that a service outside of the user's teams has another version.
-	hiddenUser bool
 	// missingFlags says for each flag that the change lacks why it is needed. Only "stack diff" continues without a flag.
 	missingFlags []string
 }
@@ -125,7 +123,7 @@ func (d *deployment) compareData(ctx context.Context, v *version) (compared bool
 	case isSecret && d.onlyShows && (isOlderSwarm || errdefs.IsPermissionDenied(err)):
 		return false, nil
 	case !isOlderSwarm:
-		v.id, v.hiddenUser, v.deployable = resp.GetVersion(), resp.GetHiddenUser(), true
+		v.id, v.deployable = resp.GetVersion(), true
 		return true, err
 	case isSecret: // older managers compare the data in an update that keeps the labels
 		_, err = conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),

@@ -247,7 +247,7 @@ func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
 	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) }); err != nil {
 		return err
 	}
-	for range tx.Whole().ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
+	for range tx.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 		f = store.WithoutData(f)
 		f.Removing = true
 		return tx.PutFile(f)

@@ -30,12 +30,7 @@ func (s *Server) CompareFile(_ context.Context, msg *controlv1.CompareFileReques
 	if err != nil {
 		return nil, err
 	}
-	resp := &controlv1.CompareFileResponse{Version: ft.versionWithData(snap, named, msg.GetData()).GetId()}
-	if snap.IsForTeams() {
-		others := slices.DeleteFunc(ft.versions(snap, named), func(x id.ID) bool { return bytes.Equal(x[:], resp.GetVersion()) })
-		resp.HiddenUser = len(ft.users(snap.Whole(), others)) > len(ft.users(snap, others))
-	}
-	return resp, nil
+	return &controlv1.CompareFileResponse{Version: ft.versionWithData(snap, named, msg.GetData()).GetId()}, nil
 }
 
 // DeployFile gives the name of a secret or config to a version with the data of the request, and changes no service. Its

@@ -12,6 +12,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/taskstate"
 	backups "github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/control/swarmtest"

@@ -55,7 +55,7 @@ func (t *translator) setMode(at Path, out *modelv1.ServiceSpec, s types.ServiceC
 	if number < 0 {
 		t.fault(at.With("deploy", "replicas"), "%d: want 0 or more", number)
 	}
-	replicas := uint64(max(0, number)) //nolint:gosec // not negative
+	replicas := uint64(max(0, number))                     //nolint:gosec // not negative
 	if d.Mode == "" && hasSchedule(s.Extensions[ownKey]) { // as with --schedule
 		d.Mode = "replicated-job"
 	}

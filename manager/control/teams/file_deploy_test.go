@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -16,27 +15,6 @@ func (w *world) deployKey(data string) (*controlv1.DeployFileResponse, error) {
 	request := parse(w.T, &controlv1.DeployFileRequest{}, `kind: FILE_KIND_SECRET ref: "shop_key"`)
 	request.Replaces, request.Data = w.Snapshot().NamedFile(secretKind, "shop_key").GetId(), []byte(data)
 	return w.as("shop").DeployFile(w.Ctx(), request)
-}
-
-func TestAServiceOutsideOfATeamKeepsItsVersionOfTheTeamsSecret(t *testing.T) {
-	t.Parallel()
-	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
-		w.must(w.team("shop", ""))
-		w.must(w.secret(w.Server, "shop_key", 1))
-		first := w.Snapshot().NamedFile(secretKind, "shop_key")
-		w.must(w.service(w.Server, "proxy", `template {secrets {name: "shop_key"}}`))
-		for data, want := range map[string]bool{string(first.GetData()): false, "new": true} {
-			found, err := w.as("shop").CompareFile(w.Ctx(), &controlv1.CompareFileRequest{Kind: secretKind, Ref: "shop_key", Data: []byte(data)})
-			if err != nil || found.GetHiddenUser() != want {
-				w.Errorf("data %q: got %v, %v; want a hidden user: %v", data, found, err, want)
-			}
-		}
-		w.must(w.deployKey("new"))
-		if kept, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: swarmtest.ID(first.GetId()).String()}); err != nil || !kept.GetSecret().GetRemoving() {
-			w.Errorf("the first version is %v, %v; want it kept without the name", kept, err)
-		}
-	})
 }
 
 func TestADeployedVersionCountsForTheLimitOfItsTeam(t *testing.T) {

@@ -87,9 +87,7 @@ type CompareFileResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the stored version that has the data. That is the version with the name, or else an earlier one that a service
 	// or a rollback still needs. Empty: no version has the data.
-	Version []byte `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	// A service that the caller's teams cannot see uses another version.
-	HiddenUser    bool `protobuf:"varint,2,opt,name=hidden_user,json=hiddenUser,proto3" json:"hidden_user,omitempty"`
+	Version       []byte `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,13 +127,6 @@ func (x *CompareFileResponse) GetVersion() []byte {
 		return x.Version
 	}
 	return nil
-}
-
-func (x *CompareFileResponse) GetHiddenUser() bool {
-	if x != nil {
-		return x.HiddenUser
-	}
-	return false
 }
 
 type DeployFileRequest struct {
@@ -342,11 +333,9 @@ const file_skep_control_v1_file_version_proto_rawDesc = "" +
 	"\x12CompareFileRequest\x12i\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.skep.model.v1.FileKindB<\xa8\xbb\x18\x06\xba\xbb\x184a comparison with the versions of a secret or configR\x04kind\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"P\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"/\n" +
 	"\x13CompareFileResponse\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\fR\aversion\x12\x1f\n" +
-	"\vhidden_user\x18\x02 \x01(\bR\n" +
-	"hiddenUser\"\xe3\x01\n" +
+	"\aversion\x18\x01 \x01(\fR\aversion\"\xe3\x01\n" +
 	"\x11DeployFileRequest\x12_\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fB@\xa8\xbb\x18\x06\xba\xbb\x188a deployment that changes the data of a secret or configR\trequestId\x12+\n" +
