@@ -8379,7 +8379,10 @@ type GetUnlockKeyResponse struct {
 	// Number of the unlock key. It increases each time the key is replaced or removed.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	// Names of the managers whose own keys are not encrypted with this unlock key yet.
-	Behind        []string `protobuf:"bytes,3,rep,name=behind,proto3" json:"behind,omitempty"`
+	Behind []string `protobuf:"bytes,3,rep,name=behind,proto3" json:"behind,omitempty"`
+	// The managers whose daemon has a command that saves the unlock key, and has not saved this key. Managers that are down are
+	// left out, unless their command has failed.
+	Unsaved       []*UnsavedUnlockKey `protobuf:"bytes,4,rep,name=unsaved,proto3" json:"unsaved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8435,6 +8438,67 @@ func (x *GetUnlockKeyResponse) GetBehind() []string {
 	return nil
 }
 
+func (x *GetUnlockKeyResponse) GetUnsaved() []*UnsavedUnlockKey {
+	if x != nil {
+		return x.Unsaved
+	}
+	return nil
+}
+
+// An UnsavedUnlockKey names a manager that has not saved the unlock key.
+type UnsavedUnlockKey struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Manager string                 `protobuf:"bytes,1,opt,name=manager,proto3" json:"manager,omitempty"`
+	// Reason why saving has failed. Empty: the manager has no result for this key yet.
+	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnsavedUnlockKey) Reset() {
+	*x = UnsavedUnlockKey{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsavedUnlockKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsavedUnlockKey) ProtoMessage() {}
+
+func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsavedUnlockKey.ProtoReflect.Descriptor instead.
+func (*UnsavedUnlockKey) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+}
+
+func (x *UnsavedUnlockKey) GetManager() string {
+	if x != nil {
+		return x.Manager
+	}
+	return ""
+}
+
+func (x *UnsavedUnlockKey) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
 type RotateUnlockKeyRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -8450,7 +8514,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8462,7 +8526,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8475,7 +8539,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8516,7 +8580,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8528,7 +8592,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8541,7 +8605,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8569,7 +8633,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +8645,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +8658,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -8619,7 +8683,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8631,7 +8695,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8644,7 +8708,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 type ReadAuditRequest struct {
@@ -8669,7 +8733,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8681,7 +8745,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8694,7 +8758,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8765,7 +8829,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8777,7 +8841,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8790,7 +8854,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8840,7 +8904,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8852,7 +8916,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +8929,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8909,7 +8973,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8921,7 +8985,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8934,7 +8998,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8978,7 +9042,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8990,7 +9054,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9003,7 +9067,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -9058,7 +9122,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9070,7 +9134,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9083,7 +9147,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9111,7 +9175,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9123,7 +9187,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9136,7 +9200,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9253,7 +9317,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9265,7 +9329,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9278,7 +9342,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9312,7 +9376,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9324,7 +9388,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9337,7 +9401,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9366,7 +9430,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9378,7 +9442,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9391,7 +9455,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -10059,12 +10123,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x12RejectNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\x15\n" +
-	"\x13GetUnlockKeyRequest\"e\n" +
+	"\x13GetUnlockKeyRequest\"\xa2\x01\n" +
 	"\x14GetUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06behind\x18\x03 \x03(\tR\x06behind\"\x85\x02\n" +
+	"\x06behind\x18\x03 \x03(\tR\x06behind\x12;\n" +
+	"\aunsaved\x18\x04 \x03(\v2!.skep.control.v1.UnsavedUnlockKeyR\aunsaved\"B\n" +
+	"\x10UnsavedUnlockKey\x12\x18\n" +
+	"\amanager\x18\x01 \x01(\tR\amanager\x12\x14\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x85\x02\n" +
 	"\x16RotateUnlockKeyRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12H\n" +
@@ -10405,7 +10473,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 151)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 152)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10542,264 +10610,265 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*RejectNodeResponse)(nil),              // 132: skep.control.v1.RejectNodeResponse
 	(*GetUnlockKeyRequest)(nil),             // 133: skep.control.v1.GetUnlockKeyRequest
 	(*GetUnlockKeyResponse)(nil),            // 134: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),          // 135: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 136: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 137: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 138: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 139: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 140: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 141: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 142: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 143: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 144: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 145: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 146: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 147: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 148: skep.control.v1.TrialRefusal
-	nil,                                     // 149: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 150: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 151: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 152: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 153: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 154: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 155: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 156: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 157: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 158: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 159: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 160: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 161: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 162: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 163: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 164: skep.model.v1.Node
-	(v1.Membership)(0),                      // 165: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 166: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 167: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 168: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 169: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 170: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 171: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 172: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 173: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 174: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 175: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 176: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 177: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 178: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 179: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 180: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 181: skep.model.v1.File
-	(*FileUser)(nil),                        // 182: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 183: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 184: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 185: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 186: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 187: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 188: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 189: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 190: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 191: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 192: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 193: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 194: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 195: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 196: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 197: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 198: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 199: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 200: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 201: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 202: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 203: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 204: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 205: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 206: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 207: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 208: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 209: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 210: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 211: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 212: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 213: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 214: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 215: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 216: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 217: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 218: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 219: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 220: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 221: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 222: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 223: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 224: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 225: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 226: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 227: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 228: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 229: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 230: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 231: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 232: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 233: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 234: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 235: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 236: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 237: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 238: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 239: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 240: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 241: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 242: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 243: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 244: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 245: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 246: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 247: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 248: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 249: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 250: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 251: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 252: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 253: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 254: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 255: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 256: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 257: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 258: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 259: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 260: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 261: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 262: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 263: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 264: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 265: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 266: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 267: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 268: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 269: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 270: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 271: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 272: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 273: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 274: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 275: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 276: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 277: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 278: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 279: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 280: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 281: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 282: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 283: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 284: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 285: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 286: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 287: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 288: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 289: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 290: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 291: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 292: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 293: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 294: skep.control.v1.RemoveLoginRuleResponse
+	(*UnsavedUnlockKey)(nil),                // 135: skep.control.v1.UnsavedUnlockKey
+	(*RotateUnlockKeyRequest)(nil),          // 136: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 137: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 138: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 139: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 140: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 141: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 142: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 143: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 144: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 145: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 146: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 147: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 148: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 149: skep.control.v1.TrialRefusal
+	nil,                                     // 150: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 151: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 152: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 153: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 154: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 155: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 156: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 157: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 158: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 159: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 160: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 161: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 162: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 163: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 164: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 165: skep.model.v1.Node
+	(v1.Membership)(0),                      // 166: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 167: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 168: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 169: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 170: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 171: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 172: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 173: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 174: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 175: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 176: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 177: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 178: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 179: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 180: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 181: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 182: skep.model.v1.File
+	(*FileUser)(nil),                        // 183: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 184: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 185: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 186: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 187: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 188: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 189: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 190: skep.model.v1.JoinToken
+	(*TrialVersion)(nil),                    // 191: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 192: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 193: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 194: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 195: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 196: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 197: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 198: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 199: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 200: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 201: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 202: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 203: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 204: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 205: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 206: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 207: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 208: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 209: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 210: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 211: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 212: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 213: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 214: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 215: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 216: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 217: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 218: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 219: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 220: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 221: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 222: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 223: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 224: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 225: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 226: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 227: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 228: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 229: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 230: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 231: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 232: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 233: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 234: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 235: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 236: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 237: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 238: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 239: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 240: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 241: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 242: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 243: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 244: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 245: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 246: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 247: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 248: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 249: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 250: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 251: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 252: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 253: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 254: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 255: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 256: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 257: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 258: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 259: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 260: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 261: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 262: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 263: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 264: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 265: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 266: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 267: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 268: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 269: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 270: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 271: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 272: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 273: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 274: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 275: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 276: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 277: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 278: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 279: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 280: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 281: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 282: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 283: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 284: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 285: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 286: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 287: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 288: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 289: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 290: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 291: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 292: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 293: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 294: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 295: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	153, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	154, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	155, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	156, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	154, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	155, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	156, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	157, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	157, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	156, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	158, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	156, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	159, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	158, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	157, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	159, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	157, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	160, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	156, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	157, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	160, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	161, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	161, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	159, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	162, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	160, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	163, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	163, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	164, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	162, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	160, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	163, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	161, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	164, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	164, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	165, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	163, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	165, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	166, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	164, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	166, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	167, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	167, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	168, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	168, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	169, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	169, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	149, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	163, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	170, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	150, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	170, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	150, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	164, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	171, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	151, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	170, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	171, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	60,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	171, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	172, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	173, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	174, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	172, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	173, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	174, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	175, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	52,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	175, // 57: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	173, // 58: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	173, // 59: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	176, // 57: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	174, // 58: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	174, // 59: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	55,  // 60: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	176, // 61: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	177, // 62: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	177, // 61: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	178, // 62: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
 	30,  // 63: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 64: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
 	54,  // 65: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
 	54,  // 66: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	172, // 67: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	173, // 68: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	174, // 69: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	173, // 67: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	174, // 68: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	175, // 69: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	52,  // 70: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	178, // 71: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	179, // 71: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
 	30,  // 72: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 73: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	179, // 74: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	179, // 75: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	180, // 76: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	180, // 74: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	180, // 75: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	181, // 76: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
 	30,  // 77: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 78: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	181, // 79: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	182, // 80: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	181, // 81: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	182, // 82: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	180, // 83: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	180, // 84: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	182, // 79: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	183, // 80: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	182, // 81: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	183, // 82: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	181, // 83: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	181, // 84: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
 	30,  // 85: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 86: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	181, // 87: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	182, // 88: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	181, // 89: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	182, // 90: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	180, // 91: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	174, // 92: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	183, // 93: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	184, // 94: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	173, // 95: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	182, // 87: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	183, // 88: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	182, // 89: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	183, // 90: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	181, // 91: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	175, // 92: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	184, // 93: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	185, // 94: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	174, // 95: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
 	30,  // 96: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 97: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
 	94,  // 98: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
@@ -10807,273 +10876,274 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	94,  // 100: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
 	100, // 101: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
 	102, // 102: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	151, // 103: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	185, // 104: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	186, // 105: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	152, // 103: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	186, // 104: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	187, // 105: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
 	103, // 106: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	187, // 107: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	188, // 108: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	188, // 107: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	189, // 108: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
 	103, // 109: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	29,  // 110: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	185, // 111: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	185, // 112: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	186, // 111: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	186, // 112: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
 	103, // 113: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	103, // 114: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	103, // 115: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	186, // 116: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	163, // 117: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	152, // 118: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	189, // 119: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	187, // 116: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	164, // 117: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	153, // 118: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	190, // 119: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	29,  // 120: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	189, // 121: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	189, // 122: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	0,   // 123: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	140, // 124: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	142, // 125: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	143, // 126: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	145, // 127: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	64,  // 128: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	146, // 129: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 130: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	60,  // 131: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	62,  // 132: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	190, // 133: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	191, // 134: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	180, // 135: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	148, // 136: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 137: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 138: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 139: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 140: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 141: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 142: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 143: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 144: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 145: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 146: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 147: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 148: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 149: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	56,  // 150: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	58,  // 151: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	60,  // 152: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	192, // 153: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	193, // 154: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 155: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	144, // 156: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	62,  // 157: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	194, // 158: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	195, // 159: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	64,  // 160: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	66,  // 161: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	68,  // 162: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	70,  // 163: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	72,  // 164: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	74,  // 165: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	76,  // 166: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	78,  // 167: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	196, // 168: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	197, // 169: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	80,  // 170: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	198, // 171: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 172: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	199, // 173: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	200, // 174: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	201, // 175: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	202, // 176: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	203, // 177: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	204, // 178: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	205, // 179: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 180: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	206, // 181: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	207, // 182: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	208, // 183: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	209, // 184: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	82,  // 185: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	84,  // 186: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	86,  // 187: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	88,  // 188: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	210, // 189: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	90,  // 190: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	211, // 191: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	212, // 192: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	92,  // 193: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	213, // 194: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	214, // 195: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	215, // 196: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	216, // 197: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	217, // 198: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	95,  // 199: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	218, // 200: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	219, // 201: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	220, // 202: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	221, // 203: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	222, // 204: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	223, // 205: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	224, // 206: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	225, // 207: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	97,  // 208: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	226, // 209: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	105, // 210: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	107, // 211: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	109, // 212: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	111, // 213: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	113, // 214: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	115, // 215: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	117, // 216: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	119, // 217: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	121, // 218: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	123, // 219: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	125, // 220: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	127, // 221: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	129, // 222: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	131, // 223: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	99,  // 224: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	133, // 225: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	135, // 226: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	137, // 227: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	139, // 228: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 229: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 230: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 231: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 232: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 233: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	227, // 234: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	228, // 235: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	229, // 236: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	230, // 237: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	231, // 238: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	232, // 239: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	233, // 240: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	234, // 241: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	235, // 242: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	236, // 243: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	237, // 244: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	238, // 245: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	239, // 246: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	240, // 247: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	241, // 248: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	242, // 249: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	243, // 250: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 251: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 252: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 253: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 254: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 255: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 256: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 257: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 258: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 259: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 260: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 261: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 262: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	53,  // 263: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	57,  // 264: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	59,  // 265: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	61,  // 266: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	244, // 267: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	245, // 268: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 269: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	147, // 270: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	63,  // 271: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	246, // 272: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	247, // 273: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	65,  // 274: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	67,  // 275: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	69,  // 276: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	71,  // 277: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	73,  // 278: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	75,  // 279: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	77,  // 280: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	79,  // 281: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	248, // 282: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	249, // 283: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	81,  // 284: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	250, // 285: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 286: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	251, // 287: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	252, // 288: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	253, // 289: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	254, // 290: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	255, // 291: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	256, // 292: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	257, // 293: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 294: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	258, // 295: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	259, // 296: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	260, // 297: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	261, // 298: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	83,  // 299: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	85,  // 300: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	87,  // 301: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	89,  // 302: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	262, // 303: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	91,  // 304: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	263, // 305: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	264, // 306: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	93,  // 307: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	265, // 308: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	266, // 309: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	267, // 310: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	268, // 311: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	269, // 312: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	96,  // 313: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	270, // 314: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	271, // 315: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	272, // 316: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	273, // 317: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	274, // 318: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	275, // 319: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	276, // 320: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	277, // 321: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	98,  // 322: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	278, // 323: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	106, // 324: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	108, // 325: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	110, // 326: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	112, // 327: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	114, // 328: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	116, // 329: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	118, // 330: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	120, // 331: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	122, // 332: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	124, // 333: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	126, // 334: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	128, // 335: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	130, // 336: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	132, // 337: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	101, // 338: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	134, // 339: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	136, // 340: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	138, // 341: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	141, // 342: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 343: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 344: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 345: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 346: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 347: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	279, // 348: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	280, // 349: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	281, // 350: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	282, // 351: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	283, // 352: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	284, // 353: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	285, // 354: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	104, // 355: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	286, // 356: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	287, // 357: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	288, // 358: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	289, // 359: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	290, // 360: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	291, // 361: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	292, // 362: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	293, // 363: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	294, // 364: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	251, // [251:365] is the sub-list for method output_type
-	137, // [137:251] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	190, // 121: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	190, // 122: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	135, // 123: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 124: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	141, // 125: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	143, // 126: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	144, // 127: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	146, // 128: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	64,  // 129: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	147, // 130: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 131: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	60,  // 132: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	62,  // 133: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	191, // 134: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	192, // 135: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	181, // 136: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	149, // 137: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 138: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 139: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 140: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 141: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 142: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 143: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 144: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 145: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 146: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 147: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 148: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 149: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 150: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	56,  // 151: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	58,  // 152: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	60,  // 153: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	193, // 154: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	194, // 155: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 156: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	145, // 157: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	62,  // 158: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	195, // 159: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	196, // 160: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	64,  // 161: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	66,  // 162: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	68,  // 163: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	70,  // 164: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	72,  // 165: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	74,  // 166: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	76,  // 167: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	78,  // 168: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	197, // 169: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	198, // 170: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	80,  // 171: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	199, // 172: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 173: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	200, // 174: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	201, // 175: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	202, // 176: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	203, // 177: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	204, // 178: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	205, // 179: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	206, // 180: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 181: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	207, // 182: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	208, // 183: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	209, // 184: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	210, // 185: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	82,  // 186: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	84,  // 187: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	86,  // 188: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	88,  // 189: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	211, // 190: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	90,  // 191: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	212, // 192: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	213, // 193: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	92,  // 194: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	214, // 195: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	215, // 196: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	216, // 197: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	217, // 198: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	218, // 199: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	95,  // 200: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	219, // 201: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	220, // 202: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	221, // 203: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	222, // 204: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	223, // 205: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	224, // 206: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	225, // 207: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	226, // 208: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	97,  // 209: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	227, // 210: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	105, // 211: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	107, // 212: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	109, // 213: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	111, // 214: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	113, // 215: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	115, // 216: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	117, // 217: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	119, // 218: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	121, // 219: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	123, // 220: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	125, // 221: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	127, // 222: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	129, // 223: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	131, // 224: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	99,  // 225: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	133, // 226: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	136, // 227: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	138, // 228: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	140, // 229: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 230: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 231: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 232: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 233: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 234: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	228, // 235: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	229, // 236: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	230, // 237: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	231, // 238: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	232, // 239: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	233, // 240: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	234, // 241: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	235, // 242: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	236, // 243: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	237, // 244: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	238, // 245: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	239, // 246: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	240, // 247: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	241, // 248: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	242, // 249: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	243, // 250: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	244, // 251: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 252: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 253: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 254: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 255: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 256: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 257: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 258: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 259: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 260: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 261: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 262: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 263: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	53,  // 264: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	57,  // 265: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	59,  // 266: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	61,  // 267: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	245, // 268: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	246, // 269: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 270: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	148, // 271: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	63,  // 272: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	247, // 273: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	248, // 274: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	65,  // 275: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	67,  // 276: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	69,  // 277: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	71,  // 278: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	73,  // 279: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	75,  // 280: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	77,  // 281: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	79,  // 282: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	249, // 283: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	250, // 284: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	81,  // 285: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	251, // 286: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 287: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	252, // 288: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	253, // 289: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	254, // 290: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	255, // 291: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	256, // 292: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	257, // 293: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	258, // 294: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 295: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	259, // 296: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	260, // 297: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	261, // 298: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	262, // 299: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	83,  // 300: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	85,  // 301: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	87,  // 302: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	89,  // 303: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	263, // 304: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	91,  // 305: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	264, // 306: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	265, // 307: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	93,  // 308: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	266, // 309: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	267, // 310: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	268, // 311: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	269, // 312: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	270, // 313: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	96,  // 314: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	271, // 315: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	272, // 316: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	273, // 317: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	274, // 318: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	275, // 319: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	276, // 320: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	277, // 321: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	278, // 322: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	98,  // 323: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	279, // 324: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	106, // 325: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	108, // 326: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	110, // 327: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	112, // 328: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	114, // 329: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	116, // 330: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	118, // 331: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	120, // 332: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	122, // 333: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	124, // 334: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	126, // 335: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	128, // 336: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	130, // 337: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	132, // 338: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	101, // 339: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	134, // 340: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	137, // 341: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	139, // 342: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	142, // 343: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 344: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 345: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 346: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 347: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 348: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	280, // 349: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	281, // 350: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	282, // 351: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	283, // 352: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	284, // 353: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	285, // 354: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	286, // 355: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	104, // 356: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	287, // 357: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	288, // 358: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	289, // 359: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	290, // 360: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	291, // 361: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	292, // 362: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	293, // 363: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	294, // 364: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	295, // 365: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	252, // [252:366] is the sub-list for method output_type
+	138, // [138:252] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11105,7 +11175,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[97].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[143].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[144].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11119,7 +11189,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   151,
+			NumMessages:   152,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,7 +24,9 @@ const (
 // SaveBackupRequest asks a manager to pass a backup to its backup command. The manager takes the
 // recipients from its own copy of the state.
 type SaveBackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The manager uploads the backup to the repository of the schedule, and does not run its command. Sent from feature level 6.
+	Upload        bool `protobuf:"varint,1,opt,name=upload,proto3" json:"upload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,6 +59,13 @@ func (x *SaveBackupRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SaveBackupRequest.ProtoReflect.Descriptor instead.
 func (*SaveBackupRequest) Descriptor() ([]byte, []int) {
 	return file_skep_dispatch_v1_backup_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *SaveBackupRequest) GetUpload() bool {
+	if x != nil {
+		return x.Upload
+	}
+	return false
 }
 
 type SaveBackupResponse struct {
@@ -117,8 +126,9 @@ var File_skep_dispatch_v1_backup_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/dispatch/v1/backup.proto\x12\x10skep.dispatch.v1\"\x13\n" +
-	"\x11SaveBackupRequest\"G\n" +
+	"\x1dskep/dispatch/v1/backup.proto\x12\x10skep.dispatch.v1\"+\n" +
+	"\x11SaveBackupRequest\x12\x16\n" +
+	"\x06upload\x18\x01 \x01(\bR\x06upload\"G\n" +
 	"\x12SaveBackupResponse\x12\x1d\n" +
 	"\n" +
 	"no_command\x18\x01 \x01(\bR\tnoCommand\x12\x12\n" +

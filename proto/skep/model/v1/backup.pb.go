@@ -21,14 +21,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// BackupSchedule makes the managers save backups. A manager passes each one to the backup command
-// of its daemon, which is not a part of the cluster state.
+// BackupSchedule makes the managers save backups. A manager uploads each one to the repository, and a manager
+// passes each one to the backup command of its daemon, which is not a part of the cluster state.
 type BackupSchedule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Time between two backups, in nanoseconds. 0: the managers save none.
 	Every int64 `protobuf:"varint,1,opt,name=every,proto3" json:"every,omitempty"`
 	// Public keys of age ("age1…") for which the backups are encrypted.
-	Recipients    []string `protobuf:"bytes,2,rep,name=recipients,proto3" json:"recipients,omitempty"`
+	Recipients []string `protobuf:"bytes,2,rep,name=recipients,proto3" json:"recipients,omitempty"`
+	// The S3 bucket for the backups: "s3:HOST/BUCKET", optionally with a folder. Empty: the managers upload none.
+	Repository string `protobuf:"bytes,3,opt,name=repository,proto3" json:"repository,omitempty"`
+	// Name of the secret with the credentials of the bucket, as lines NAME=VALUE. It is set together with repository.
+	Login string `protobuf:"bytes,4,opt,name=login,proto3" json:"login,omitempty"`
+	// The managers do not upload, and each attempt fails. A restore sets this, because the restored swarm can be a drill.
+	UploadsPaused bool `protobuf:"varint,5,opt,name=uploads_paused,json=uploadsPaused,proto3" json:"uploads_paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,6 +81,27 @@ func (x *BackupSchedule) GetRecipients() []string {
 		return x.Recipients
 	}
 	return nil
+}
+
+func (x *BackupSchedule) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *BackupSchedule) GetLogin() string {
+	if x != nil {
+		return x.Login
+	}
+	return ""
+}
+
+func (x *BackupSchedule) GetUploadsPaused() bool {
+	if x != nil {
+		return x.UploadsPaused
+	}
+	return false
 }
 
 // BackupStatus contains the results of scheduled backups. Times are Unix nanoseconds of log time.
@@ -180,12 +207,17 @@ var File_skep_model_v1_backup_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/backup.proto\x12\rskep.model.v1\"F\n" +
+	"\x1askep/model/v1/backup.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xb0\x02\n" +
 	"\x0eBackupSchedule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\x03R\x05every\x12\x1e\n" +
 	"\n" +
 	"recipients\x18\x02 \x03(\tR\n" +
-	"recipients\"\xce\x01\n" +
+	"recipients\x12M\n" +
+	"\n" +
+	"repository\x18\x03 \x01(\tB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\n" +
+	"repository\x12C\n" +
+	"\x05login\x18\x04 \x01(\tB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\x05login\x12T\n" +
+	"\x0euploads_paused\x18\x05 \x01(\bB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\ruploadsPaused\"\xce\x01\n" +
 	"\fBackupStatus\x12!\n" +
 	"\fscheduled_at\x18\x01 \x01(\x03R\vscheduledAt\x12\x19\n" +
 	"\bsaved_at\x18\x02 \x01(\x03R\asavedAt\x12\x19\n" +
@@ -225,6 +257,7 @@ func file_skep_model_v1_backup_proto_init() {
 	if File_skep_model_v1_backup_proto != nil {
 		return
 	}
+	file_skep_model_v1_level_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1689,7 +1689,7 @@ func (x UnresponsiveTask_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnresponsiveTask_Cause.Descriptor instead.
 func (UnresponsiveTask_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type LogDiskFault_Cause int32
@@ -1744,7 +1744,7 @@ func (x LogDiskFault_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LogDiskFault_Cause.Descriptor instead.
 func (LogDiskFault_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31, 0}
 }
 
 type VolumeSnapshot_Method int32
@@ -1799,7 +1799,7 @@ func (x VolumeSnapshot_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeSnapshot_Method.Descriptor instead.
 func (VolumeSnapshot_Method) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -4411,7 +4411,9 @@ type NodeDescription struct {
 	// Name of the host's firewall if it denies incoming connections by default, for example "ufw". Written from feature level 6.
 	InputFirewall string `protobuf:"bytes,38,opt,name=input_firewall,json=inputFirewall,proto3" json:"input_firewall,omitempty"`
 	// Absent: the agent is older, or has never listed its images. The control API does not return it. Written from feature level 6.
-	Images        *ImageInventory `protobuf:"bytes,39,opt,name=images,proto3" json:"images,omitempty"`
+	Images *ImageInventory `protobuf:"bytes,39,opt,name=images,proto3" json:"images,omitempty"`
+	// Absent: the daemon has no command that saves the unlock key. Written from feature level 6.
+	UnlockKeySave *UnlockKeySave `protobuf:"bytes,41,opt,name=unlock_key_save,json=unlockKeySave,proto3" json:"unlock_key_save,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4684,6 +4686,68 @@ func (x *NodeDescription) GetImages() *ImageInventory {
 	return nil
 }
 
+func (x *NodeDescription) GetUnlockKeySave() *UnlockKeySave {
+	if x != nil {
+		return x.UnlockKeySave
+	}
+	return nil
+}
+
+// UnlockKeySave tells whether a daemon has saved the unlock key where its unlock command finds the key.
+type UnlockKeySave struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The unlock_number of the key that the result is about. 0: the node has no unlock key, or no result yet.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// Reason why the unlock command does not print that key. Empty: it does. The text contains no output of a command.
+	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnlockKeySave) Reset() {
+	*x = UnlockKeySave{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnlockKeySave) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnlockKeySave) ProtoMessage() {}
+
+func (x *UnlockKeySave) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnlockKeySave.ProtoReflect.Descriptor instead.
+func (*UnlockKeySave) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *UnlockKeySave) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *UnlockKeySave) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
 // A HostProblem is a check that a host does not pass.
 type HostProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4701,7 +4765,7 @@ type HostProblem struct {
 
 func (x *HostProblem) Reset() {
 	*x = HostProblem{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4777,7 @@ func (x *HostProblem) String() string {
 func (*HostProblem) ProtoMessage() {}
 
 func (x *HostProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4790,7 @@ func (x *HostProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostProblem.ProtoReflect.Descriptor instead.
 func (*HostProblem) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *HostProblem) GetCheck() string {
@@ -4768,7 +4832,7 @@ type DockerSocket struct {
 
 func (x *DockerSocket) Reset() {
 	*x = DockerSocket{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +4844,7 @@ func (x *DockerSocket) String() string {
 func (*DockerSocket) ProtoMessage() {}
 
 func (x *DockerSocket) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +4857,7 @@ func (x *DockerSocket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DockerSocket.ProtoReflect.Descriptor instead.
 func (*DockerSocket) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DockerSocket) GetPath() string {
@@ -4824,7 +4888,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +4900,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4849,7 +4913,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -4926,7 +4990,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5002,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5015,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -5107,7 +5171,7 @@ type DataPathFault struct {
 
 func (x *DataPathFault) Reset() {
 	*x = DataPathFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5119,7 +5183,7 @@ func (x *DataPathFault) String() string {
 func (*DataPathFault) ProtoMessage() {}
 
 func (x *DataPathFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5132,7 +5196,7 @@ func (x *DataPathFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault.ProtoReflect.Descriptor instead.
 func (*DataPathFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DataPathFault) GetUnreachable() bool {
@@ -5187,7 +5251,7 @@ type UnresponsiveTask struct {
 
 func (x *UnresponsiveTask) Reset() {
 	*x = UnresponsiveTask{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5263,7 @@ func (x *UnresponsiveTask) String() string {
 func (*UnresponsiveTask) ProtoMessage() {}
 
 func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5212,7 +5276,7 @@ func (x *UnresponsiveTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnresponsiveTask.ProtoReflect.Descriptor instead.
 func (*UnresponsiveTask) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UnresponsiveTask) GetTask() []byte {
@@ -5266,7 +5330,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5342,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5355,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -5330,7 +5394,7 @@ type LogDiskFault struct {
 
 func (x *LogDiskFault) Reset() {
 	*x = LogDiskFault{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5406,7 @@ func (x *LogDiskFault) String() string {
 func (*LogDiskFault) ProtoMessage() {}
 
 func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5419,7 @@ func (x *LogDiskFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogDiskFault.ProtoReflect.Descriptor instead.
 func (*LogDiskFault) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LogDiskFault) GetCause() LogDiskFault_Cause {
@@ -5405,7 +5469,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5417,7 +5481,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5430,7 +5494,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -5529,7 +5593,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5541,7 +5605,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5554,7 +5618,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -5635,7 +5699,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5711,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +5724,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Claim) GetKind() string {
@@ -5724,7 +5788,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5736,7 +5800,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5749,7 +5813,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -5850,7 +5914,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5862,7 +5926,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5875,7 +5939,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5921,7 +5985,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5933,7 +5997,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6010,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -6015,7 +6079,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6027,7 +6091,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6040,7 +6104,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -6102,7 +6166,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6178,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6191,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -6198,7 +6262,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6274,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6287,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -6305,7 +6369,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6381,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6394,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -6510,7 +6574,7 @@ type WithheldNames struct {
 
 func (x *WithheldNames) Reset() {
 	*x = WithheldNames{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6522,7 +6586,7 @@ func (x *WithheldNames) String() string {
 func (*WithheldNames) ProtoMessage() {}
 
 func (x *WithheldNames) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6535,7 +6599,7 @@ func (x *WithheldNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithheldNames.ProtoReflect.Descriptor instead.
 func (*WithheldNames) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WithheldNames) GetAliases() []string {
@@ -6578,7 +6642,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6590,7 +6654,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6603,7 +6667,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -6674,7 +6738,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6686,7 +6750,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6763,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -6860,7 +6924,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6872,7 +6936,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6885,7 +6949,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -6926,7 +6990,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6938,7 +7002,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6951,7 +7015,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -6970,7 +7034,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6982,7 +7046,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6995,7 +7059,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -7022,7 +7086,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7034,7 +7098,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7047,7 +7111,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -7128,7 +7192,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7140,7 +7204,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7153,7 +7217,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -7209,7 +7273,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7285,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7298,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -7305,7 +7369,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7317,7 +7381,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7330,7 +7394,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -7409,7 +7473,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7421,7 +7485,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7434,7 +7498,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -7533,7 +7597,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7545,7 +7609,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7558,7 +7622,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -7591,7 +7655,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7667,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7616,7 +7680,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -7673,7 +7737,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +7749,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7762,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -7781,7 +7845,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7793,7 +7857,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7806,7 +7870,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -8022,7 +8086,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8034,7 +8098,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8047,7 +8111,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -8082,7 +8146,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8094,7 +8158,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8107,7 +8171,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Ulimit) GetName() string {
@@ -8174,7 +8238,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8186,7 +8250,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8199,7 +8263,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Mount) GetType() MountType {
@@ -8336,7 +8400,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8348,7 +8412,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8361,7 +8425,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *VolumeSnapshot) GetMethod() VolumeSnapshot_Method {
@@ -8437,7 +8501,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8449,7 +8513,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[60]
+	mi := &file_skep_model_v1_model_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8526,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Task) GetId() []byte {
@@ -8637,7 +8701,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8649,7 +8713,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[61]
+	mi := &file_skep_model_v1_model_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8662,7 +8726,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{61}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -8750,7 +8814,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8762,7 +8826,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[62]
+	mi := &file_skep_model_v1_model_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +8839,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{62}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -8876,7 +8940,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8888,7 +8952,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[63]
+	mi := &file_skep_model_v1_model_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8901,7 +8965,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{63}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -8959,7 +9023,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8971,7 +9035,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[64]
+	mi := &file_skep_model_v1_model_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8984,7 +9048,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{64}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Grant) GetTeam() string {
@@ -9048,7 +9112,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9060,7 +9124,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[65]
+	mi := &file_skep_model_v1_model_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9073,7 +9137,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{65}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -9229,7 +9293,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9241,7 +9305,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[66]
+	mi := &file_skep_model_v1_model_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9254,7 +9318,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{66}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -9317,7 +9381,7 @@ type DataPathFault_Peer struct {
 
 func (x *DataPathFault_Peer) Reset() {
 	*x = DataPathFault_Peer{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[72]
+	mi := &file_skep_model_v1_model_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9329,7 +9393,7 @@ func (x *DataPathFault_Peer) String() string {
 func (*DataPathFault_Peer) ProtoMessage() {}
 
 func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[72]
+	mi := &file_skep_model_v1_model_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9342,7 +9406,7 @@ func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataPathFault_Peer.ProtoReflect.Descriptor instead.
 func (*DataPathFault_Peer) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *DataPathFault_Peer) GetNode() []byte {
@@ -9626,7 +9690,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\v\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\f\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -9663,13 +9727,17 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fcluster_volumes\x18$ \x03(\v2\".skep.model.v1.ClusterVolumeReportR\x0eclusterVolumes\x12?\n" +
 	"\rhost_problems\x18% \x03(\v2\x1a.skep.model.v1.HostProblemR\fhostProblems\x12%\n" +
 	"\x0einput_firewall\x18& \x01(\tR\rinputFirewall\x125\n" +
-	"\x06images\x18' \x01(\v2\x1d.skep.model.v1.ImageInventoryR\x06images\x1a?\n" +
+	"\x06images\x18' \x01(\v2\x1d.skep.model.v1.ImageInventoryR\x06images\x12D\n" +
+	"\x0funlock_key_save\x18) \x01(\v2\x1c.skep.model.v1.UnlockKeySaveR\runlockKeySave\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"o\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"=\n" +
+	"\rUnlockKeySave\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\"o\n" +
 	"\vHostProblem\x12\x14\n" +
 	"\x05check\x18\x01 \x01(\tR\x05check\x12\x16\n" +
 	"\x06broken\x18\x02 \x01(\bR\x06broken\x12\x18\n" +
@@ -10330,7 +10398,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -10387,94 +10455,95 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*RenewalWait)(nil),          // 52: skep.model.v1.RenewalWait
 	(*NodeSpec)(nil),             // 53: skep.model.v1.NodeSpec
 	(*NodeDescription)(nil),      // 54: skep.model.v1.NodeDescription
-	(*HostProblem)(nil),          // 55: skep.model.v1.HostProblem
-	(*DockerSocket)(nil),         // 56: skep.model.v1.DockerSocket
-	(*Resources)(nil),            // 57: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 58: skep.model.v1.NodeStatus
-	(*DataPathFault)(nil),        // 59: skep.model.v1.DataPathFault
-	(*UnresponsiveTask)(nil),     // 60: skep.model.v1.UnresponsiveTask
-	(*NodeCondition)(nil),        // 61: skep.model.v1.NodeCondition
-	(*LogDiskFault)(nil),         // 62: skep.model.v1.LogDiskFault
-	(*Certificate)(nil),          // 63: skep.model.v1.Certificate
-	(*Member)(nil),               // 64: skep.model.v1.Member
-	(*Claim)(nil),                // 65: skep.model.v1.Claim
-	(*File)(nil),                 // 66: skep.model.v1.File
-	(*FileSpec)(nil),             // 67: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 68: skep.model.v1.FileReference
-	(*Network)(nil),              // 69: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 70: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 71: skep.model.v1.Attachment
-	(*Service)(nil),              // 72: skep.model.v1.Service
-	(*WithheldNames)(nil),        // 73: skep.model.v1.WithheldNames
-	(*RegistryAuth)(nil),         // 74: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 75: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 76: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 77: skep.model.v1.Replicated
-	(*Global)(nil),               // 78: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 79: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 80: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 81: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 82: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 83: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 84: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 85: skep.model.v1.Limits
-	(*Placement)(nil),            // 86: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 87: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 88: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 89: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 90: skep.model.v1.Mount
-	(*VolumeSnapshot)(nil),       // 91: skep.model.v1.VolumeSnapshot
-	(*Task)(nil),                 // 92: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 93: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 94: skep.model.v1.User
-	(*Login)(nil),                // 95: skep.model.v1.Login
-	(*Grant)(nil),                // 96: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 97: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 98: skep.model.v1.TokenUse
-	nil,                          // 99: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 100: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 101: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 102: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 103: skep.model.v1.Resources.GenericEntry
-	(*DataPathFault_Peer)(nil),   // 104: skep.model.v1.DataPathFault.Peer
-	nil,                          // 105: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 106: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 107: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 108: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 109: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 110: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 111: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 112: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 113: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 114: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 115: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 116: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 117: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 118: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 119: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 120: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 121: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 122: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 123: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 124: skep.model.v1.ClusterVolumeReport
-	(*ImageInventory)(nil),       // 125: skep.model.v1.ImageInventory
-	(*FileRotation)(nil),         // 126: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 127: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 128: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 129: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 130: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 131: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 132: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 133: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 134: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 135: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 136: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 137: skep.model.v1.Device
-	(BindRecursion)(0),           // 138: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 139: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 140: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 141: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 142: skep.model.v1.Readiness
+	(*UnlockKeySave)(nil),        // 55: skep.model.v1.UnlockKeySave
+	(*HostProblem)(nil),          // 56: skep.model.v1.HostProblem
+	(*DockerSocket)(nil),         // 57: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 58: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 59: skep.model.v1.NodeStatus
+	(*DataPathFault)(nil),        // 60: skep.model.v1.DataPathFault
+	(*UnresponsiveTask)(nil),     // 61: skep.model.v1.UnresponsiveTask
+	(*NodeCondition)(nil),        // 62: skep.model.v1.NodeCondition
+	(*LogDiskFault)(nil),         // 63: skep.model.v1.LogDiskFault
+	(*Certificate)(nil),          // 64: skep.model.v1.Certificate
+	(*Member)(nil),               // 65: skep.model.v1.Member
+	(*Claim)(nil),                // 66: skep.model.v1.Claim
+	(*File)(nil),                 // 67: skep.model.v1.File
+	(*FileSpec)(nil),             // 68: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 69: skep.model.v1.FileReference
+	(*Network)(nil),              // 70: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 71: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 72: skep.model.v1.Attachment
+	(*Service)(nil),              // 73: skep.model.v1.Service
+	(*WithheldNames)(nil),        // 74: skep.model.v1.WithheldNames
+	(*RegistryAuth)(nil),         // 75: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 76: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 77: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 78: skep.model.v1.Replicated
+	(*Global)(nil),               // 79: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 80: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 81: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 82: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 83: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 84: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 85: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 86: skep.model.v1.Limits
+	(*Placement)(nil),            // 87: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 88: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 89: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 90: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 91: skep.model.v1.Mount
+	(*VolumeSnapshot)(nil),       // 92: skep.model.v1.VolumeSnapshot
+	(*Task)(nil),                 // 93: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 94: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 95: skep.model.v1.User
+	(*Login)(nil),                // 96: skep.model.v1.Login
+	(*Grant)(nil),                // 97: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 98: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 99: skep.model.v1.TokenUse
+	nil,                          // 100: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 101: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 102: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 103: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 104: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 105: skep.model.v1.DataPathFault.Peer
+	nil,                          // 106: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 107: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 108: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 109: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 110: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 111: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 112: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 113: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 114: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 115: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 116: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 117: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 118: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 119: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 120: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 121: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 122: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 123: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 124: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 125: skep.model.v1.ClusterVolumeReport
+	(*ImageInventory)(nil),       // 126: skep.model.v1.ImageInventory
+	(*FileRotation)(nil),         // 127: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 128: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 129: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 130: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 131: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 132: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 133: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 134: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 135: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 136: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 137: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 138: skep.model.v1.Device
+	(BindRecursion)(0),           // 139: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 140: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 141: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 142: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 143: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10484,23 +10553,23 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	39,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	37,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	116, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	117, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	117, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	118, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	119, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	118, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	119, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	120, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
 	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	36,  // 15: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
 	50,  // 16: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	99,  // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	100, // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	41,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	120, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	121, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	121, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	122, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	122, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	123, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	46,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -10521,127 +10590,128 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	0,   // 41: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
 	2,   // 42: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
 	54,  // 43: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	58,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	63,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	63,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	59,  // 44: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	64,  // 45: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	64,  // 46: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
 	52,  // 47: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	28,  // 48: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	100, // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	101, // 49: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 50: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 51: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	57,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	101, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	102, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	56,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	123, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	124, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
-	55,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
-	125, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
-	25,  // 60: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	103, // 61: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 62: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 63: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	61,  // 64: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	60,  // 65: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	59,  // 66: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	62,  // 67: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	104, // 68: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 69: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 70: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 71: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 72: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 73: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 74: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 75: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 76: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	67,  // 77: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	126, // 78: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	105, // 79: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 80: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	70,  // 81: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	106, // 82: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	107, // 83: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 84: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	75,  // 85: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	81,  // 86: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	74,  // 87: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	71,  // 88: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	127, // 89: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	128, // 90: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	108, // 91: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	129, // 92: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	73,  // 93: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	130, // 94: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	109, // 95: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	77,  // 96: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	78,  // 97: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	131, // 98: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	132, // 99: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	79,  // 100: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	79,  // 101: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	80,  // 102: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 103: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	76,  // 104: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	133, // 105: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 106: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 107: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 108: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 109: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 110: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 111: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 112: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	83,  // 113: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	87,  // 114: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	57,  // 115: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	85,  // 116: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	86,  // 117: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	84,  // 118: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	76,  // 119: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	68,  // 120: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	68,  // 121: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	134, // 122: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	135, // 123: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	110, // 124: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	90,  // 125: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	111, // 126: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	89,  // 127: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	88,  // 128: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	136, // 129: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	137, // 130: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 131: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 132: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	112, // 133: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	113, // 134: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	138, // 135: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	91,  // 136: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 137: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 138: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	93,  // 139: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	71,  // 140: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	139, // 141: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	140, // 142: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 143: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	141, // 144: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	142, // 145: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 146: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 147: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	63,  // 148: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	63,  // 149: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	96,  // 150: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	95,  // 151: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	114, // 152: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 153: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 154: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 155: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	115, // 156: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	98,  // 157: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 158: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 159: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	160, // [160:160] is the sub-list for method output_type
-	160, // [160:160] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	58,  // 52: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	102, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	103, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	57,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	124, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	125, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	56,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
+	126, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
+	55,  // 60: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
+	25,  // 61: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	104, // 62: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 63: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 64: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	62,  // 65: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	61,  // 66: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	60,  // 67: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	63,  // 68: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	105, // 69: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 70: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 71: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 72: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 73: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 74: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 75: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 76: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 77: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	68,  // 78: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	127, // 79: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	106, // 80: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 81: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	71,  // 82: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	107, // 83: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	108, // 84: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 85: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	76,  // 86: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	82,  // 87: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	75,  // 88: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	72,  // 89: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	128, // 90: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	129, // 91: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	109, // 92: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	130, // 93: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	74,  // 94: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	131, // 95: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	110, // 96: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	78,  // 97: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	79,  // 98: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	132, // 99: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	133, // 100: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	80,  // 101: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	80,  // 102: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	81,  // 103: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 104: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	77,  // 105: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	134, // 106: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 107: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 108: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 109: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 110: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 111: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 112: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 113: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	84,  // 114: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	88,  // 115: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	58,  // 116: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	86,  // 117: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	87,  // 118: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	85,  // 119: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	77,  // 120: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	69,  // 121: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	69,  // 122: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	135, // 123: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	136, // 124: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	111, // 125: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	91,  // 126: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	112, // 127: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	90,  // 128: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	89,  // 129: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	137, // 130: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	138, // 131: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 132: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 133: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	113, // 134: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	114, // 135: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	139, // 136: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	92,  // 137: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 138: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 139: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	94,  // 140: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	72,  // 141: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	140, // 142: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	141, // 143: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 144: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	142, // 145: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	143, // 146: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 147: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 148: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	64,  // 149: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	64,  // 150: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	97,  // 151: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	96,  // 152: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	115, // 153: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 154: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 155: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 156: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	116, // 157: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	99,  // 158: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 159: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 160: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	161, // [161:161] is the sub-list for method output_type
+	161, // [161:161] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10666,23 +10736,23 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[8].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[36].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[43].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[37].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[44].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[53].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[61].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[63].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[54].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[62].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[64].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   84,
+			NumMessages:   85,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
