@@ -155,6 +155,8 @@ type Agent struct {
 	subnets, held []string               // see SetFloating
 	// promotionFault is the argument of SetPromotionFault.
 	promotionFault string
+	// unlockKeySave is the argument of SetUnlockKeySave.
+	unlockKeySave *modelv1.UnlockKeySave
 	// networkFailure is the argument of SetNetworkFailure.
 	networkFailure string
 

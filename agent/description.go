@@ -75,6 +75,17 @@ func (a *Agent) SetPromotionFault(reason string) {
 	}
 }
 
+// SetUnlockKeySave sends the managers whether this node has saved its unlock key, if that has changed. The caller must not change
+// save afterwards. SetUnlockKeySave never blocks.
+func (a *Agent) SetUnlockKeySave(save *modelv1.UnlockKeySave) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !proto.Equal(save, a.unlockKeySave) {
+		a.unlockKeySave = save
+		wait.Notify(a.changed)
+	}
+}
+
 // SetKeptPorts sends the managers the ports of teams that processes of the host have kept, if they have changed. It never blocks.
 func (a *Agent) SetKeptPorts(ports []string) {
 	a.mu.Lock()
@@ -99,7 +110,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
 	d.NetworkFault, d.PromotionFault, d.KeptPorts = a.networkFault, a.promotionFault, a.keptPorts
-	d.HostProblems, d.InputFirewall = a.hostProblems, a.inputFirewall
+	d.HostProblems, d.InputFirewall, d.UnlockKeySave = a.hostProblems, a.inputFirewall, a.unlockKeySave
 	d.Address, d.Subnets, d.FloatingAddresses = a.address, a.subnets, a.held
 	a.addNetworkFailure(d)
 	if history, _ := a.worker.Position(); !history.IsZero() {

@@ -57,7 +57,7 @@ func (mem *member) warnOfHost(ctx context.Context) {
 	mem.warnOfKernel(ctx)
 	waiting, stop := context.WithTimeout(ctx, hostCheckWait)
 	defer stop()
-	var warnings []string
+	warnings := mem.node.locker.warnings()
 	for _, problem := range mem.host.Problems(waiting, mem.swarmSettings()) {
 		warnings = append(warnings, problem.Warning())
 	}

@@ -79,7 +79,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 	unlock, number := firstUnlockKey(req.GetSpec())
 	// Lock the keys before saving the keyring, so that the keyring is never on disk under
 	// an unencrypted KEK.
-	if err := n.keys.Relock(unlock, number, nil); err != nil {
+	if err := n.locker.relock(ctx, unlock, number, nil); err != nil {
 		return fmt.Errorf("create swarm: %w", err)
 	}
 	ring := sealed.NewKeyring()

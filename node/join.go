@@ -38,7 +38,7 @@ func (mem *member) joinManagers(ctx context.Context, v view) error {
 	if err != nil {
 		return err
 	}
-	return mem.install(resp, raftID)
+	return mem.install(ctx, resp, raftID)
 }
 
 // isManager reports whether this node has a manager's certificate.
@@ -134,7 +134,7 @@ const renewPatience = 5 * time.Second
 const joinTimeout = 30 * time.Second
 
 // install writes the keyring and an empty log to disk.
-func (mem *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
+func (mem *member) install(ctx context.Context, resp *raftv1.JoinResponse, raftID uint64) error {
 	ring, err := sealed.KeyringFromProto(resp.GetKeyring())
 	if err != nil {
 		return fmt.Errorf("join the managers: %w", err)
@@ -153,7 +153,7 @@ func (mem *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
 	}
 	// Lock the keys before saving the keyring, so that the keyring is never on disk under
 	// an unencrypted KEK.
-	if err := mem.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
+	if err := mem.followUnlockKey(ctx, sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
 	if err := mem.node.keys.SaveRing(resp.GetKeyring()); err != nil {

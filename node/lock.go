@@ -19,7 +19,6 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
 )
@@ -199,29 +198,28 @@ func firstUnlockKey(spec *modelv1.ClusterSpec) (key sealed.Secret, number uint64
 	return sealed.NewUnlockKey(), 1
 }
 
-// Relock replaces this node's KEK and encrypts the new one with the given unlock key. A
-// zero key stores it unencrypted. Relock ignores a number older than the newest one that
-// this node has seen: a manager that has just started may still have an old state.
-func (mem *member) Relock(unlock sealed.Secret, number uint64) error {
-	if number < mem.node.keys.LatestNumber() {
-		return nil
-	}
-	return mem.relock(unlock, number)
-}
-
-func (mem *member) relock(unlock sealed.Secret, number uint64) error {
-	if mem.node.keys.LockedWith(unlock, number) {
-		return nil
-	}
-	if err := mem.node.keys.Relock(unlock, number, mem.agent.Reseal); err != nil {
+// followUnlockKey encrypts this node's keys with an unlock key of the swarm, see [locker.follow].
+func (mem *member) followUnlockKey(ctx context.Context, unlock sealed.Secret, number uint64) error {
+	if err := mem.node.locker.follow(ctx, unlock, number, mem.agent.Reseal); err != nil {
 		return fmt.Errorf("lock the keys of node %s: %w", mem.name(), err)
 	}
-	mem.node.cfg.Log.Info("the node's keys are encrypted with a new key", slog.Uint64("unlock_key", number))
 	return nil
 }
 
-// SaveRing stores the keyring on disk.
-func (mem *member) SaveRing(ring *logv1.Keyring) error { return mem.node.keys.SaveRing(ring) }
+// A vault gives the manager access to the keys of its node.
+type vault struct {
+	*keystore.Store
+	follow func(unlock sealed.Secret, number uint64) error
+}
+
+// vault returns the vault of a manager that runs until ctx ends. The time limits of the manager's own steps do not apply to the
+// save command, which has its own.
+func (mem *member) vault(ctx context.Context) vault {
+	return vault{mem.node.keys, func(unlock sealed.Secret, number uint64) error { return mem.followUnlockKey(ctx, unlock, number) }}
+}
+
+// Relock encrypts the keys of the node with an unlock key.
+func (v vault) Relock(unlock sealed.Secret, number uint64) error { return v.follow(unlock, number) }
 
 // unlockKey returns the cluster's unlock key in its text form; empty if autolock is off.
 func (mem *member) unlockKey() string {
@@ -247,7 +245,7 @@ func (mem *member) fetchRing(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("get the data keys: %w", err)
 	}
-	if err := mem.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
+	if err := mem.followUnlockKey(ctx, sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return err
 	}
 	ring, err := mem.node.loadRing()
@@ -259,5 +257,5 @@ func (mem *member) fetchRing(ctx context.Context) error {
 			return fmt.Errorf("get the data keys: %w", err)
 		}
 	}
-	return mem.SaveRing(ring.Proto())
+	return mem.node.keys.SaveRing(ring.Proto())
 }

@@ -121,7 +121,7 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 	}
 	mem.reportPromotion(nil)
 	if v.desired != nil { // a worker's keys need no unlock key
-		if err := mem.relock(sealed.Secret{}, 0); err != nil {
+		if err := mem.node.locker.relock(ctx, sealed.Secret{}, 0, mem.agent.Reseal); err != nil {
 			return err
 		}
 	}
@@ -172,7 +172,7 @@ func (mem *member) openManager(ctx context.Context, ms managerState) (*manager.M
 	resolve, platforms, find := mem.registries()
 	m, err := manager.Open(manager.Config{
 		Dir: mem.node.cfg.StateDir, Node: mem.identity.Node, Cluster: mem.identity.Cluster, Credential: mem.node.holder, Ring: ring,
-		Server: mem.node.server, Hello: mem.node.hello(), Address: mem.advertised(), Peers: ms.managerPeers(), Managers: mem.managers, Vault: mem, Dial: mem.node.cfg.Environment.dial(), Log: mem.node.cfg.Log,
+		Server: mem.node.server, Hello: mem.node.hello(), Address: mem.advertised(), Peers: ms.managerPeers(), Managers: mem.managers, Vault: mem.vault(ctx), Dial: mem.node.cfg.Environment.dial(), Log: mem.node.cfg.Log,
 		IsRemoved: mem.isRemoved, ResolveImage: resolve, ImagePlatforms: platforms, FindImage: find, Observer: mem.node.cfg.Environment.observer(),
 		VerifyIdentities: verifier.New(bundle.Parents(mem.node.cfg.StateDir)).Verify,
 	})

@@ -169,6 +169,7 @@ func (mem *member) run(ctx context.Context) error {
 	g.Go(func() error { return mem.renewer.Run(ctx) })
 	g.Go(func() error { return mem.checkClocks(ctx) })
 	g.Go(func() error { mem.findLeftovers(ctx); return nil })
+	g.Go(func() error { mem.node.locker.keepSaved(ctx, mem.agent.SetUnlockKeySave); return nil })
 	g.Go(func() error {
 		defer mem.announceStop(agentCtx, stopAgent)
 		return mem.keepManager(ctx)

@@ -88,6 +88,9 @@ type Config struct {
 	// the environment UnlockEnv.
 	UnlockCommand string
 	UnlockEnv     []string
+	// UnlockSaveCommand is a shell command that stores the unlock keys from its standard input where UnlockCommand finds them. It
+	// requires UnlockCommand, and gets the same environment. Empty means that an operator stores them.
+	UnlockSaveCommand string
 	// BackupCommand is a shell command that stores the scheduled backup from its standard input. Empty means that
 	// this node saves none. The command gets only the environment BackupEnv.
 	BackupCommand string
@@ -120,6 +123,7 @@ type Node struct {
 	state       *os.Root
 	lock        io.Closer
 	keys        *keystore.Store
+	locker      *locker
 	volumes     *volume.Manager
 	holder      *ca.Holder
 	server      *rpc.Server
@@ -245,6 +249,7 @@ func (n *Node) openServices() error {
 	if n.keys, err = keystore.Open(dir); err != nil {
 		return err
 	}
+	n.locker = newLocker(n.keys, n.cfg)
 	n.phase = n.firstPhase()
 	n.server, err = rpc.NewServer(rpc.Config{Credential: n.holder, Managers: n.managerAddresses, Starting: n.managerStarting, Unavailable: n.unavailableReason, Log: n.cfg.Log})
 	if err != nil {

@@ -76,6 +76,7 @@ func (n *Node) restore(ctx context.Context, opts *localv1.RestoreOptions, im *ba
 		return nil, err
 	}
 	life.awaitSession(ctx)
+	r.answer.Warnings = append(r.answer.Warnings, n.locker.warnings()...)
 	r.answer.Node, r.answer.WorkerToken, r.answer.Address = life.identity.Node.Bytes(), token, address
 	return r.answer, nil
 }
@@ -201,7 +202,7 @@ func (r *restoration) initSwarm(ctx context.Context) error {
 		return err
 	}
 	c := snap.Cluster()
-	if err := n.keys.Relock(sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber(), r.resealJournal(former)); err != nil {
+	if err := n.locker.relock(ctx, sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber(), r.resealJournal(former)); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	ring := sealed.NewKeyring()

@@ -72,6 +72,14 @@ func (s *Store) Number() (uint64, time.Time) {
 	return s.lock.number, s.lock.since
 }
 
+// UnlockKey returns the unlock key that protects the store. It is zero if the KEK is stored unencrypted, and while the
+// store is locked.
+func (s *Store) UnlockKey() sealed.Secret {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lock.unlock
+}
+
 // LatestNumber returns the greatest number given to Relock, also for turning autolock off.
 // Changes with a smaller number are outdated.
 func (s *Store) LatestNumber() uint64 {

@@ -42,6 +42,8 @@ type Swarm struct {
 
 	// DryRun answers TryChanges. Nil accepts all changes.
 	DryRun func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error)
+	// UnsavedKeys returns the managers that have not saved the unlock key. Nil means none.
+	UnsavedKeys func() []*controlv1.UnsavedUnlockKey
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
 	changed chan struct{}

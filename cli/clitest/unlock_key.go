@@ -25,7 +25,11 @@ func (s *Swarm) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (*
 			"enable it with: ctl swarm update --autolock=true")
 	}
 	n := s.Cluster.GetCluster().GetUnlockNumber()
-	return &controlv1.GetUnlockKeyResponse{UnlockKey: unlockKeys[n%2], Number: n + 1, Behind: []string{"dev02"}}, nil
+	resp := &controlv1.GetUnlockKeyResponse{UnlockKey: unlockKeys[n%2], Number: n + 1, Behind: []string{"dev02"}}
+	if s.UnsavedKeys != nil {
+		resp.Unsaved = s.UnsavedKeys()
+	}
+	return resp, nil
 }
 
 // RotateUnlockKey implements the Control service. It switches to the other key.

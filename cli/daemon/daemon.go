@@ -37,6 +37,7 @@ func Flags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "node-generic-resource", KeepSpace: true, Usage: "offer `KIND=NUMBER` of a resource that you define, such as gpu=2, for the reservations of services"},
 		&cli.StringFlag{Name: "userns-ids", Value: userns.DefaultPool.String(), Usage: "give containers with user namespaces the user and group ids `FIRST-LAST`, 100000 to each; no user of the host may have one of them"},
 		&cli.StringFlag{Name: "unlock-command", Usage: "unlock a locked manager with the key that the shell `COMMAND` prints, for example with systemd-creds (default: wait for \"ctl swarm unlock\")"},
+		&cli.StringFlag{Name: "unlock-save-command", Usage: "on a manager, pass each new unlock key to the shell `COMMAND` on standard input, which stores the key where --unlock-command finds it"},
 		&cli.StringFlag{Name: "backup-command", Usage: "on a manager, store each scheduled backup with the shell `COMMAND`, which reads the encrypted file from standard input and finds a name for it in $SKEP_BACKUP_NAME"},
 		&cli.BoolFlag{Name: "fips", Usage: "run in FIPS 140-3 mode, which a swarm may require (ctl swarm init --fips)"},
 		&cli.StringFlag{Name: "metrics-addr", Usage: "serve metrics and health without authentication on `ADDRESS`: IP:PORT or unix:PATH, for example 127.0.0.1:9323 (default: off)"},

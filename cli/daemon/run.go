@@ -35,6 +35,10 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 	if above := c.Int("image-cleanup-above"); above < 0 || above > 99 {
 		return iostreams.UsageError("image-cleanup-above %d: want a percentage from 0 to 99", above)
 	}
+	saveUnlockKey := strings.TrimSpace(c.String("unlock-save-command"))
+	if saveUnlockKey != "" && strings.TrimSpace(c.String("unlock-command")) == "" {
+		return iostreams.UsageError("--unlock-save-command requires --unlock-command, which reads the saved key")
+	}
 	devices, generic, err := offers(c)
 	if err != nil {
 		return err
@@ -76,7 +80,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		ImageCleanupAbove: c.Int("image-cleanup-above"), Devices: devices, UsernsIDs: ids, GenericResources: generic,
 		CredentialHelpers: helpers, CredentialHelperEnv: helperEnv(os.Environ()),
 		BootIDFile: s.Getenv("SKEP_BOOT_ID_FILE"), TunnelOnly: s.Getenv("SKEP_TUNNEL_ONLY") == "1", HostDown: hostShutdown(ctx), Metrics: address, Log: log,
-		UnlockCommand: inherited.forCommand(c.String("unlock-command")), UnlockEnv: unlockEnv(s.Getenv),
+		UnlockCommand: inherited.forCommand(c.String("unlock-command")), UnlockSaveCommand: inherited.forCommand(saveUnlockKey), UnlockEnv: unlockEnv(s.Getenv),
 		BackupCommand: inherited.forCommand(strings.TrimSpace(c.String("backup-command"))), BackupEnv: append(unlockEnv(s.Getenv), helperEnv(os.Environ())...),
 		DockerSockets: sockets, DockerAPI: dockerAPI(log), FIPS: fips, FIPSModule: module,
 	}, func() { log.Info("daemon is ready", "run_dir", c.String("run-dir")) })

@@ -185,11 +185,14 @@ func (r *recovery) overdue(v *controlv1.RootView) error {
 // showUnlockKey prints the new unlock key once, unless the output is JSON or quiet. limit is the
 // timeout of the request.
 func (r *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
-	if !newCompromisedLine(v).UnlockKey || r.order.json || r.order.quiet {
+	if !newCompromisedLine(v).UnlockKey {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
+	if r.order.json || r.order.quiet {
+		return AwaitSaved(ctx, r.api)
+	}
 	key, behind, err := GetUnlockKey(ctx, r.api, false)
 	if err != nil {
 		return fmt.Errorf("get the new unlock key of the managers: %w", err)
@@ -200,7 +203,7 @@ func (r *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, lim
 	if len(behind) > 0 {
 		r.api.Streams().Warn(FormerKeyText(behind))
 	}
-	return nil
+	return AwaitSaved(ctx, r.api)
 }
 
 // showSecrets lists the secrets of services that the compromised managers could read, with the commands

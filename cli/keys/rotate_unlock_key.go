@@ -99,7 +99,10 @@ func (j *Job) replaceUnlockKey(ctx context.Context) error {
 		return err
 	}
 	j.done("unlock-key", "the unlock key is rotated and stored")
-	return j.dropPreviousKey(ctx, next)
+	if err := j.dropPreviousKey(ctx, next); err != nil {
+		return err
+	}
+	return awaitSaved(ctx, j.API, j.readUnlockKey)
 }
 
 // dropPreviousKey stores only the key next, if all managers use it.

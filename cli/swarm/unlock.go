@@ -93,7 +93,7 @@ func unlockKey(s *iostreams.Streams) *cli.Command {
 		Name:  "unlock-key",
 		Usage: "show or rotate the unlock key of the managers",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "check", Usage: "check that all managers have received the key, without printing it; the exit code is 4 if some still use a previous key"},
+			&cli.BoolFlag{Name: "check", Usage: "check that all managers have received the key, without printing it; the exit code is 4 if some still use a previous key, or if their --unlock-save-command has not saved the key"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the key"},
 			&cli.BoolFlag{Name: "rotate", Usage: "create a new key; running managers use it at once"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
@@ -113,26 +113,34 @@ func unlockKey(s *iostreams.Streams) *cli.Command {
 				if len(behind) > 0 {
 					return &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New(keys.FormerKeyText(behind))}
 				}
-				return nil
+				return keys.AwaitSaved(ctx, api)
 			}
-			if c.Bool("quiet") {
-				return s.Println("%s", key)
-			}
-			if c.Bool("rotate") {
-				if err := s.Println("Successfully rotated manager unlock key.\n"); err != nil {
-					return err
-				}
-			}
-			if err := keys.PrintUnlockKey(s, key); err != nil {
+			if err := printUnlockKey(s, c, key, behind); err != nil || !c.Bool("rotate") {
 				return err
 			}
-			switch {
-			case c.Bool("rotate"):
-				s.Warn("keep the previous key until \"ctl swarm unlock-key\" lists no manager that still opens with it")
-			case len(behind) > 0:
-				s.Warn(keys.FormerKeyText(behind))
-			}
-			return nil
+			return keys.AwaitSaved(ctx, api)
 		}),
 	}
+}
+
+// printUnlockKey prints the output of "ctl swarm unlock-key".
+func printUnlockKey(s *iostreams.Streams, c *cli.Context, key string, behind []string) error {
+	if c.Bool("quiet") {
+		return s.Println("%s", key)
+	}
+	if c.Bool("rotate") {
+		if err := s.Println("Successfully rotated manager unlock key.\n"); err != nil {
+			return err
+		}
+	}
+	if err := keys.PrintUnlockKey(s, key); err != nil {
+		return err
+	}
+	switch {
+	case c.Bool("rotate"):
+		s.Warn("keep the previous key until \"ctl swarm unlock-key\" lists no manager that still opens with it")
+	case len(behind) > 0:
+		s.Warn(keys.FormerKeyText(behind))
+	}
+	return nil
 }

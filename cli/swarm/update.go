@@ -153,5 +153,8 @@ func printUpdated(ctx context.Context, api *conn.Conn, locked bool) error {
 	if err != nil {
 		return iostreams.WithHint(err, `managers start locked from now on; show the unlock key with "ctl swarm unlock-key"`)
 	}
-	return keys.PrintUnlockKey(s, key)
+	if err := keys.PrintUnlockKey(s, key); err != nil {
+		return err
+	}
+	return keys.AwaitSaved(ctx, api)
 }

@@ -53,8 +53,8 @@ type host struct {
 	former []exec.Spec
 	boots  int
 	fips   bool // the daemon reports FIPS 140-3 mode
-	// backupCommand is a real program. Virtual time stands still while it runs.
-	backupCommand string
+	// The commands are real programs. Virtual time stands still while one runs.
+	backupCommand, unlockCommand, unlockSaveCommand string
 	// plugin is the socket of the CSI plugins of the host.
 	plugin atomic.Pointer[bufconn.Listener]
 
@@ -134,6 +134,7 @@ func (h *host) start() {
 	cfg := node.Config{
 		StateDir: filepath.Join(h.disk, "state"), RunDir: filepath.Join(h.disk, "run"),
 		Hostname: h.name, BootIDFile: filepath.Join(h.disk, "boot_id"), FIPS: h.fips, BackupCommand: h.backupCommand,
+		UnlockCommand: h.unlockCommand, UnlockSaveCommand: h.unlockSaveCommand,
 		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime, Observer: h.c.observer},
 		HostDown:    h.down, Log: h.c.log.loggerOf(h.name),
 	}

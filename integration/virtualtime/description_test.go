@@ -36,6 +36,7 @@ func oldDescription() *modelv1.NodeDescription {
 		Subnets: []string{"10.0.0.0/24"}, FloatingAddresses: []string{"10.0.0.96"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
 		HostProblems: []*modelv1.HostProblem{{Check: "memory-limits", Message: "works without memory limits"}}, InputFirewall: "ufw",
+		UnlockKeySave:  &modelv1.UnlockKeySave{Number: 1, Fault: "no TPM"},
 		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
 		ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: slices.Repeat([]byte{8}, 16), Mounted: true}},
 	}

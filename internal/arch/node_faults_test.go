@@ -8,7 +8,7 @@ import (
 )
 
 // faultGetters are the methods that return a field behind the faults of a node.
-var faultGetters = []string{"GetConditions", "GetDataPathFault", "GetHostProblems", "GetLogDiskFault", "GetNetworkFault", "GetPromotionFault", "GetTwinBoot"}
+var faultGetters = []string{"GetConditions", "GetDataPathFault", "GetHostProblems", "GetLogDiskFault", "GetNetworkFault", "GetPromotionFault", "GetTwinBoot", "GetUnlockKeySave"}
 
 func TestOnlyListedCodeReadsTheFieldsBehindTheFaultsOfANode(t *testing.T) {
 	used := map[string]bool{}

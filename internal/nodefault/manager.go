@@ -4,9 +4,10 @@ import modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 
 // The faults of a node as a manager or as the witness.
 const (
-	PromotionFailed Code = "promotion_failed"
-	StateDiffers    Code = "state_differs"
-	JoiningManagers Code = "joining_managers"
+	PromotionFailed   Code = "promotion_failed"
+	StateDiffers      Code = "state_differs"
+	JoiningManagers   Code = "joining_managers"
+	UnlockKeyNotSaved Code = "unlock_key_not_saved"
 )
 
 var managerRows = []*Row{
@@ -27,6 +28,16 @@ var managerRows = []*Row{
 		applies: func(in Input) bool { return in.Manager.GetStateDiffersSince() != 0 },
 		describe: func(in Input) Details {
 			return inInspect(in, "its copy of the state differed from the leader's, and it is loading that one", since(in.Manager.GetStateDiffersSince()))
+		},
+	},
+	{
+		Code: UnlockKeyNotSaved, Severity: Warning, Name: "unlock key not saved",
+		// After a restart, this fault is the reason why the node is down.
+		whileDown: true,
+		Meaning:   "The [command that saves the unlock key](../how-to/autolock.md#if-the-key-is-not-saved) has failed, so the manager stays locked after a restart.",
+		applies:   func(in Input) bool { return in.Node.GetDescription().GetUnlockKeySave().GetFault() != "" },
+		describe: func(in Input) Details {
+			return inDaemonLog("it stays locked after a restart, because it has not saved the unlock key: " + in.Node.GetDescription().GetUnlockKeySave().GetFault())
 		},
 	},
 	{
@@ -58,4 +69,17 @@ func isPromoted(in Input) bool {
 
 func promotionFailed(in Input) bool {
 	return isPromoted(in) && in.Node.GetDescription().GetPromotionFault() != ""
+}
+
+// UnsavedUnlockKey reports whether the daemon of n has a command that saves the unlock key, and has not saved the key with the
+// number. fault is empty if the daemon has no result for that key yet. A node that is down counts only with a fault.
+func UnsavedUnlockKey(n *modelv1.Node, number uint64) (fault string, unsaved bool) {
+	save := n.GetDescription().GetUnlockKeySave()
+	switch {
+	case save == nil:
+		return "", false
+	case isDown(Input{Node: n}) || save.GetNumber() == number:
+		return save.GetFault(), save.GetFault() != ""
+	}
+	return "", true
 }

@@ -27,7 +27,7 @@ var (
 		InfoResponse.unreachable_managers InfoResponse.state_dir InfoResponse.fips_module ExplainResponse.object Event.type Event.action Event.name`)
 	// MessageFields contain messages, which can quote anything. They enter masked.
 	MessageFields = strings.Fields(`BackupStatus.failure ExternalHealth.error Node.role_reason RenewalWait.reason NodeStatus.message NodeCondition.message
-		NodeDescription.network_fault NodeDescription.promotion_fault NodeDescription.userns_fault HostProblem.message
+		NodeDescription.network_fault NodeDescription.promotion_fault NodeDescription.userns_fault HostProblem.message UnlockKeySave.fault
 		Service.refusal UpdateStatus.message JobStatus.skipped_reason JobRun.message Placement.constraints FloatingAddress.constraints Mount.source
 		CSINode.fault ClusterVolumeReport.fault ClusterVolume.fault ClusterVolumeView.obstacle ClusterVolumeView.next
 		Task.reason TaskStatus.error InfoResponse.error Finding.cause Finding.evidence Finding.command Event.reason`)

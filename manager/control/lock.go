@@ -13,8 +13,10 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -69,7 +71,21 @@ func (s *Server) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (
 	if len(c.GetUnlockKey()) == 0 {
 		return nil, errAutolockOff(snap)
 	}
-	return &controlv1.GetUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber(), Behind: outdatedUnlockKeys(snap, c)}, nil
+	return &controlv1.GetUnlockKeyResponse{
+		UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber(), Behind: outdatedUnlockKeys(snap, c), Unsaved: unsavedUnlockKeys(snap, c),
+	}, nil
+}
+
+// unsavedUnlockKeys returns the managers whose save command has not saved the current unlock key, by name.
+func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out []*controlv1.UnsavedUnlockKey) {
+	for m := range snap.Members() {
+		n := snap.Node(idOf(m.GetNode()))
+		if fault, unsaved := nodefault.UnsavedUnlockKey(n, c.GetUnlockNumber()); unsaved && !store.IsWitness(m) {
+			out = append(out, &controlv1.UnsavedUnlockKey{Manager: display.NodeName(n), Fault: fault})
+		}
+	}
+	slices.SortFunc(out, func(a, b *controlv1.UnsavedUnlockKey) int { return strings.Compare(a.GetManager(), b.GetManager()) })
+	return out
 }
 
 // RotateUnlockKey replaces the unlock key. Each manager encrypts its keys with the new

@@ -103,6 +103,9 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 	}
 	sanitizeClusterVolumes(out, d)
 	out.InputFirewall, out.Images = rpc.OneLine(d.GetInputFirewall(), maxName), sanitizeInventory(d.GetImages())
+	if save := d.GetUnlockKeySave(); save != nil {
+		out.UnlockKeySave = &modelv1.UnlockKeySave{Number: save.GetNumber(), Fault: rpc.OneLine(save.GetFault(), maxReason)}
+	}
 	for _, p := range d.GetHostProblems()[:min(maxHostProblems, len(d.GetHostProblems()))] {
 		out.HostProblems = append(out.HostProblems, &modelv1.HostProblem{
 			Check: rpc.OneLine(p.GetCheck(), maxName), Broken: p.GetBroken(), Message: rpc.OneLine(p.GetMessage(), maxReason), Command: rpc.OneLine(p.GetCommand(), maxReason),

@@ -50,7 +50,7 @@ func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.HostProblems, known.InputFirewall, known.Images = nil, "", nil
+	known.HostProblems, known.InputFirewall, known.Images, known.UnlockKeySave = nil, "", nil, nil
 	if snap.FeatureLevel() < featurelevel.Fifth {
 		known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
 		known.CsiNodes, known.ClusterVolumes = nil, nil

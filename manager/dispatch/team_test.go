@@ -52,7 +52,7 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	reported := sanitizeDescription(&modelv1.NodeDescription{
 		Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"},
 		Subnets: []string{"192.0.2.1/24", "::/0", "}"}, FloatingAddresses: []string{"FD99::7", "}"},
-		HostProblems: []*modelv1.HostProblem{{Check: "fips\x1b"}}, InputFirewall: "ufw",
+		HostProblems: []*modelv1.HostProblem{{Check: "fips\x1b"}}, InputFirewall: "ufw", UnlockKeySave: &modelv1.UnlockKeySave{Number: 1, Fault: "no TPM"},
 	})
 	check := func(level uint32, d *modelv1.NodeDescription, want ...string) {
 		got := slices.Concat(d.GetAddresses(), d.GetKeptPorts(), d.GetSubnets(), d.GetFloatingAddresses())
@@ -61,6 +61,9 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 		}
 		if name := d.GetInputFirewall(); name != "" {
 			got = append(got, name)
+		}
+		if fault := d.GetUnlockKeySave().GetFault(); fault != "" {
+			got = append(got, fault)
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("at level %d, the leader writes %q, want %q", level, got, want)
@@ -74,5 +77,5 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 	check(r.Snapshot().FeatureLevel(), agg.storable(r.Snapshot(), nodeN(1), reported))
 	raise(featurelevel.Fourth, "fd99::1")
 	raise(featurelevel.Fifth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7")
-	raise(featurelevel.Sixth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7", "fips?", "ufw")
+	raise(featurelevel.Sixth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7", "fips?", "ufw", "no TPM")
 }

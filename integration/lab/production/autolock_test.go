@@ -22,7 +22,7 @@ const (
 	// manager is the only node of the swarm, and keyServer runs Tang.
 	manager, keyServer = "dev01", "tang"
 	// These words of the guide come before the flags of its recipes.
-	tpmFlag, tangFlag, kmsFlag = "Add this flag inside", "Add this flag to", "On AWS, the flag"
+	tpmFlag, tangFlag, kmsFlag = "Add these flags inside", "Add these flags to", "The flags to add"
 )
 
 // useEmulatedTPM lets systemd-creds use the emulator at the port in /tmp/tpm, and never a TPM of this machine. The emulator
@@ -49,7 +49,6 @@ func extendPCR7(port string) string {
 // A sealedManager is a manager with autolock that follows one recipe of the guide.
 type sealedManager struct {
 	*fixture.Stage
-	seal  string   // the commands that seal the key
 	flags []string // of the daemon
 }
 
@@ -64,6 +63,7 @@ func newSealedManager(t *testing.T, packages []string, otherHosts ...string) *se
 	m.check(m.Hosts[manager].StartDaemon(m.Ctx))
 	m.awaitState("inactive")
 	m.Must(manager, "ctl swarm init --default-network host\n"+m.code("## Turn autolock on"), "SKEPKEY-1-")
+	m.Must(manager, "ctl swarm unlock-key -q >/tmp/key")
 	return m
 }
 
@@ -101,9 +101,13 @@ func (m *sealedManager) awaitState(state string) {
 	m.Until(manager, "ctl info | grep Swarm:", "Swarm: "+state)
 }
 
-func (m *sealedManager) restart() {
+// restart runs the commands while the daemon is stopped.
+func (m *sealedManager) restart(commands ...string) {
 	m.Helper()
 	m.check(m.Hosts[manager].StopDaemon(m.Ctx))
+	for _, line := range commands {
+		m.Must(manager, line)
+	}
 	m.check(m.Hosts[manager].StartDaemon(m.Ctx, m.flags...))
 }
 
@@ -113,47 +117,48 @@ func (m *sealedManager) restartUnlocked() {
 	m.awaitState("active")
 }
 
-// restartLocked waits for the cause in the log, because a manager is also locked while its unlock command still runs.
-func (m *sealedManager) restartLocked(cause string) {
+// awaitLog waits until the daemon logs a text after the start of do.
+func (m *sealedManager) awaitLog(text string, do func()) {
 	m.Helper()
-	count := func() int { return strings.Count(m.Hosts[manager].LogTail(8<<20), cause) }
+	count := func() int { return strings.Count(m.Hosts[manager].LogTail(8<<20), text) }
 	before := count()
-	m.restart()
+	do()
 	ctx, stop := context.WithTimeout(m.Ctx, m.Patience)
 	defer stop()
 	for count() == before {
 		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			m.Fatalf("the daemon has not logged %q", cause)
+			m.Fatalf("the daemon has not logged %q", text)
 		}
 	}
+}
+
+// restartLocked waits for the failure in the log, because a manager is also locked while its unlock command still runs.
+func (m *sealedManager) restartLocked(commands ...string) {
+	m.Helper()
+	m.awaitLog("the unlock command failed", func() { m.restart(commands...) })
 	m.Must(manager, "ctl info", "Swarm: locked")
 }
 
-func (m *sealedManager) wantNoSeal() {
-	m.Helper()
-	if r := m.Run(manager, m.seal); r.Code == 0 || strings.Contains(r.Stdout, "sealed\n") {
-		m.Fatalf("the recipe has exited with %d and printed %q, want a failure", r.Code, r.Stdout)
-	}
-}
-
-// rotate follows the guide for a manager that has restarted between a rotation and the new seal.
-func (m *sealedManager) rotate(file string) {
-	m.Helper()
-	m.Must(manager, "ctl swarm unlock-key --rotate -q >/tmp/key && cp "+file+" /tmp/previous")
-	m.Until(manager, "ctl swarm unlock-key --check && echo current", "current")
-	m.restartLocked("does not unlock this manager")
-	m.wantNoSeal() // a locked manager does not print the key
-	m.Must(manager, "cmp "+file+" /tmp/previous")
-	m.unlockAndSeal()
-}
-
-// unlockAndSeal repairs a manager whose sealed file is outdated. It needs the key in /tmp/key.
-func (m *sealedManager) unlockAndSeal() {
+// unlock enters the key in /tmp/key.
+func (m *sealedManager) unlock() {
 	m.Helper()
 	m.Must(manager, "ctl swarm unlock </tmp/key")
 	m.awaitState("active")
-	m.Must(manager, m.seal, "sealed\n")
+}
+
+// awaitSeal waits until the daemon seals the key after the start of do, and the check of the guide passes.
+func (m *sealedManager) awaitSeal(do func()) {
+	m.Helper()
+	m.awaitLog("unlock key saved", do)
+	m.Until(manager, "("+m.code("check the result:")+") && echo saved", "saved")
+}
+
+// rotate follows the guide, and restarts the manager without another step.
+func (m *sealedManager) rotate() {
+	m.Helper()
+	m.Must(manager, m.code("## Rotate the key"), "SKEPKEY-1-")
 	m.restartUnlocked()
+	m.Must(manager, "ctl swarm unlock-key -q >/tmp/key")
 }
 
 func TestTheFlagsOfTheRecipesKeepThoseOfTheExample(t *testing.T) {
@@ -180,8 +185,8 @@ func TestTheFlagsOfTheRecipesKeepThoseOfTheExample(t *testing.T) {
 			continue
 		}
 		got := flagsOf(withFlag(string(example), flag))
-		if command, ok := strings.CutPrefix(got, before+"--unlock-command\n"); !ok || strings.Count(command, "\n") != 1 {
-			t.Errorf("%q: got the flags %q, want those of the example and one unlock command", flag, got)
+		if command, ok := strings.CutPrefix(got, before+"--unlock-save-command\n/etc/skep/save-unlock-key\n--unlock-command\n"); !ok || strings.Count(command, "\n") != 1 {
+			t.Errorf("%q: got the flags %q, want those of the example, the save command and one unlock command", flag, got)
 		}
 	}
 }
@@ -189,23 +194,26 @@ func TestTheFlagsOfTheRecipesKeepThoseOfTheExample(t *testing.T) {
 func TestTheRecipeForATPMUnlocksOnlyWithThatTPM(t *testing.T) {
 	m := newSealedManager(t, []string{"systemd", "swtpm", "tpm2-tools", "libtss2-tcti-swtpm0"})
 	m.Must(manager, useEmulatedTPM)
-	m.seal = m.code("### With a TPM")
+	m.Must(manager, m.code("### With a TPM"))
 	m.readFlags(tpmFlag)
-	m.wantNoSeal() // the host has no TPM yet
+	m.restartLocked()
+	m.unlock()
+	// The host has no TPM yet.
+	m.Until(manager, "ctl node ls", "unlock key not saved")
+	m.MustExit(manager, "ctl swarm unlock-key --rotate -q >/tmp/key", 4, "dev01: the save command has failed")
+	m.MustExit(manager, "ctl swarm check", 1, "unsaved-unlock-key (high)")
+	m.Must(manager, "test ! -e /etc/skep/unlock.cred")
 
-	m.Must(manager, startTPM("2321"))
-	m.Must(manager, m.seal, "sealed\n")
+	m.awaitSeal(func() { m.Must(manager, startTPM("2321")) })
 	m.restartUnlocked()
-	m.rotate("/etc/skep/unlock.cred")
+	m.rotate()
 
-	m.Must(manager, extendPCR7("2321"))
-	m.restartLocked("the unlock command failed")
-	m.unlockAndSeal()
+	m.restartLocked(extendPCR7("2321"))
+	m.awaitSeal(m.unlock)
+	m.restartUnlocked()
 
 	// A thief has every file of the host, and another TPM with the same measurements.
-	m.Must(manager, startTPM("2331"))
-	m.Must(manager, extendPCR7("2331"))
-	m.restartLocked("the unlock command failed")
+	m.restartLocked(startTPM("2331"), extendPCR7("2331"))
 }
 
 func TestTheRecipeForTangUnlocksOnlyWhileTheServerAnswers(t *testing.T) {
@@ -215,14 +223,15 @@ func TestTheRecipeForTangUnlocksOnlyWhileTheServerAnswers(t *testing.T) {
 setsid systemd-socket-activate --inetd --accept --listen 80 /usr/libexec/tangd /tmp/keys >/dev/null 2>&1 </dev/null &`)
 	m.Until(keyServer, "tang-show-keys >/tmp/thumbprint && echo ready", "ready")
 	address, thumbprint := m.Hosts[keyServer].Address().String(), strings.TrimSpace(m.Must(keyServer, "cat /tmp/thumbprint"))
-	m.seal = m.code("### With a Tang server", "tang.example.com="+address, "THUMBPRINT="+thumbprint)
+	m.Must(manager, m.code("### With a Tang server", "tang.example.com="+address, "THUMBPRINT="+thumbprint))
 	m.readFlags(tangFlag)
-	m.Must(manager, m.seal, "sealed\n")
+	m.restartLocked()
+	m.awaitSeal(m.unlock)
 	m.restartUnlocked()
-	m.rotate("/etc/skep/unlock.jwe")
+	m.rotate()
 
 	m.check(m.Hosts[keyServer].Unplug())
-	m.restartLocked("the unlock command failed")
+	m.restartLocked()
 	m.check(m.Hosts[keyServer].Plug())
 	m.awaitState("active")
 }

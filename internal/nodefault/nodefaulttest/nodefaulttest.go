@@ -63,6 +63,9 @@ var examples = map[nodefault.Code]edit{
 	nodefault.PromotionFailed: func(v *controlv1.NodeView, _ time.Time) {
 		v.Node.Spec.Role, v.Node.Description.PromotionFault = modelv1.Role_ROLE_MANAGER, "address already in use"
 	},
+	nodefault.UnlockKeyNotSaved: func(v *controlv1.NodeView, _ time.Time) {
+		v.Node.Description.UnlockKeySave = &modelv1.UnlockKeySave{Number: 2, Fault: "the save command has failed: exit status 1"}
+	},
 	nodefault.StateDiffers:    func(v *controlv1.NodeView, now time.Time) { promote(v).StateDiffersSince = now.UnixNano() },
 	nodefault.JoiningManagers: func(v *controlv1.NodeView, _ time.Time) { v.Node.Spec.Role = modelv1.Role_ROLE_MANAGER },
 

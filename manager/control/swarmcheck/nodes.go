@@ -54,6 +54,15 @@ func clones(snap *store.Snapshot) (found weaknesses) {
 	return found
 }
 
+func unsavedUnlockKey(snap *store.Snapshot) (found weaknesses) {
+	for n, f := range faultsOfNodes(snap) {
+		if f.Code == nodefault.UnlockKeyNotSaved {
+			found = append(found, weakness(f.Node, f.Text, "ctl explain "+display.NodeRef(n))...)
+		}
+	}
+	return found
+}
+
 // faultsOfNodes returns each fault with its node. It judges all nodes as workers, because no fault of a manager as such is critical.
 func faultsOfNodes(snap *store.Snapshot) iter.Seq2[*modelv1.Node, nodefault.Fault] {
 	swarm := display.FaultContext(snap)

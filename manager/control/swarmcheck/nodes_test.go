@@ -26,9 +26,12 @@ func TestExactlyOneCheckNamesEachCriticalFaultOfANode(t *testing.T) {
 				}
 			}
 		}
-		if row.Code == nodefault.Cloned {
+		switch {
+		case row.Code == nodefault.Cloned:
 			want = []string{"clones"}
-		} else if row.Severity == nodefault.Critical {
+		case row.Code == nodefault.UnlockKeyNotSaved:
+			want = []string{"unsaved-unlock-key"}
+		case row.Severity == nodefault.Critical:
 			want = []string{"node-faults"}
 		}
 		if !slices.Equal(got, want) {

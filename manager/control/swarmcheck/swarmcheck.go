@@ -1,7 +1,7 @@
 // Package swarmcheck finds where a swarm is weaker than it could be, and the commands that mend that. [Run] runs all checks on one
 // snapshot.
 //
-// Package explain answers why something does not work. Here, only the check node-faults finds something that
+// Package explain answers why something does not work. Here, only the checks of node faults find something that
 // is broken already, so that a swarm with such a node does not pass.
 //
 // Invariants: the name of a check never changes. A command contains the text of a user or a node only as one quoted word.
@@ -48,6 +48,7 @@ func checks(replaced floating.Replaced) []check {
 		{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
 		{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
 		{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
+		{"unsaved-unlock-key", high, "these managers stay locked after a restart or a power cut", unsavedUnlockKey},
 		{"clones", high, "a copy of these nodes has their keys and old data, and takes their place if they stay off", clones},
 		{"docker-sockets", high, "every program that can open such a socket has its role in the swarm", dockerSockets},
 		{"host-files", high, "these containers reach files or devices of their nodes", exceptNodePlugins(hostFiles)},
