@@ -13,6 +13,9 @@ import (
 type backupInfo struct {
 	Interval   time.Duration
 	Recipients []string
+	// Repository and Login are empty unless the managers upload the backups.
+	Repository string `json:",omitempty"`
+	Login      string `json:",omitempty"`
 	// SavedAt, SavedBy and Size describe the last backup. They are empty if none was saved.
 	SavedAt *time.Time `json:",omitempty"`
 	SavedBy string     `json:",omitempty"`
@@ -33,6 +36,7 @@ func newBackupInfo(g *controlv1.GetClusterResponse, now time.Time) *backupInfo {
 	b := c.GetBackups()
 	return &backupInfo{
 		Interval: clusterspec.BackupInterval(c), Recipients: c.GetSpec().GetBackup().GetRecipients(),
+		Repository: c.GetSpec().GetBackup().GetRepository(), Login: c.GetSpec().GetBackup().GetLogin(),
 		SavedAt: formatter.Time(b.GetSavedAt()), SavedBy: b.GetSavedBy(), Size: b.GetSize(),
 		Age: clusterspec.BackupAge(c, now.Add(time.Duration(g.GetLogTimeAhead()))), Failures: b.GetFailures(), Error: b.GetFailure(),
 	}

@@ -190,6 +190,8 @@ func (s swarmInfo) managerSettingsText(b *strings.Builder, field func(depth int,
 	if c.Backups != nil {
 		b.WriteString(" Scheduled Backups:\n")
 		field(2, "Interval", formatter.FormatDuration(c.Backups.Interval))
+		field(2, "Repository", c.Backups.Repository)
+		field(2, "Login", c.Backups.Login)
 		field(2, "Last Backup", c.Backups.last())
 		field(2, "Error", c.Backups.Error)
 	}

@@ -41,8 +41,8 @@ func (m *Manager) awaitCommitted(ctx context.Context) error {
 	return raftAdapter{m}.Barrier(ctx)
 }
 
-// SaveBackup passes a scheduled backup to a command, and returns its size.
-func (m *Manager) SaveBackup(ctx context.Context, to backup.Command) (size uint64, err error) {
+// SaveBackup passes a scheduled backup to a destination, and returns its size.
+func (m *Manager) SaveBackup(ctx context.Context, to backup.Destination) (size uint64, err error) {
 	if err := m.awaitCommitted(ctx); err != nil {
 		return 0, err
 	}
@@ -52,9 +52,9 @@ func (m *Manager) SaveBackup(ctx context.Context, to backup.Command) (size uint6
 // backupScheduler returns the scheduler of this manager. It reaches the others through their agents, because the command
 // belongs to the daemon.
 func (m *Manager) backupScheduler() backup.Scheduler {
-	ask := func(ctx context.Context, node id.ID) (*dispatchv1.SaveBackupResponse, error) {
+	ask := func(ctx context.Context, node id.ID, req *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
 		resp := &dispatchv1.SaveBackupResponse{}
-		return resp, m.components.streams.Call(ctx, node, dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP, &dispatchv1.SaveBackupRequest{}, resp)
+		return resp, m.components.streams.Call(ctx, node, dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP, req, resp)
 	}
 	return backup.Scheduler{DB: m.db, Self: m.cfg.Node, Ask: ask, Log: m.cfg.Log}
 }
@@ -72,7 +72,9 @@ func checkRecipients(keys []string) error {
 func Restore(l RaftLog, s *store.Store, self *modelv1.Node, address string) (uint64, error) {
 	snap := s.Snapshot()
 	began := consensus.FirstIndex(snap.Index(), time.Now())
-	txs, err := encodeTransaction(l.Initiator, append(newClusterOperations(snap, l, address, self), markNodesUnknown(snap, l, snap.Now())...))
+	cluster := proto.CloneOf(snap.Cluster())
+	backup.PauseUploads(cluster, snap.Now())
+	txs, err := encodeTransaction(l.Initiator, append(newClusterOperations(snap, cluster, l, address, self), markNodesUnknown(snap, l, snap.Now())...))
 	if err != nil {
 		return 0, err
 	}

@@ -74,7 +74,7 @@ func ForceNew(l RaftLog, address string, certify func(*modelv1.Cluster, *modelv1
 				self.Current, self.Previous, self.Wait = next, nil, nil
 			}
 		}
-		return encodeTransaction(l.Initiator, newClusterOperations(snap, l, address, self))
+		return encodeTransaction(l.Initiator, newClusterOperations(snap, proto.CloneOf(snap.Cluster()), l, address, self))
 	})
 	return began, err
 }
@@ -85,10 +85,9 @@ func encodeTransaction(by *logv1.Initiator, ops []*logv1.Operation) ([][]byte, e
 	return [][]byte{tx}, err
 }
 
-// newClusterOperations returns the operations that turn the old cluster into the new one. self is the
-// record of the only manager's node, nil if there is none.
-func newClusterOperations(snap *store.Snapshot, l RaftLog, address string, self *modelv1.Node) []*logv1.Operation {
-	cluster := proto.CloneOf(snap.Cluster())
+// newClusterOperations returns the operations that turn the old cluster into the new one. cluster is a copy of the
+// old record, which it changes. self is the record of the only manager's node, nil if there is none.
+func newClusterOperations(snap *store.Snapshot, cluster *modelv1.Cluster, l RaftLog, address string, self *modelv1.Node) []*logv1.Operation {
 	cluster.History = l.History.Bytes()
 	if _, held := l.Ring.Key(store.ActiveKey(cluster)); !held {
 		cluster.DataKey, cluster.KeyHolders = nil, nil // the keyring is as new as the log

@@ -42,17 +42,23 @@ func (l *local) Backup(req *localv1.BackupRequest, stream grpc.ServerStreamingSe
 	return w.Flush()
 }
 
-// saveBackup passes a scheduled backup to the backup command of this daemon, at the request of the leader.
-func (mem *member) saveBackup(ctx context.Context, _ *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
+// saveBackup uploads a scheduled backup, or passes it to the backup command of this daemon, at the request of the leader.
+func (mem *member) saveBackup(ctx context.Context, req *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
 	cfg := mem.node.cfg
-	if cfg.BackupCommand == "" {
+	var to backup.Destination
+	switch {
+	case req.GetUpload():
+		to = backup.Upload{Timeout: backup.CommandTimeout, Log: cfg.Log}
+	case cfg.BackupCommand != "":
+		to = backup.Command{Line: cfg.BackupCommand, Env: cfg.BackupEnv, Timeout: backup.CommandTimeout, Log: cfg.Log}
+	default:
 		return &dispatchv1.SaveBackupResponse{NoCommand: true}, nil
 	}
 	m := mem.snapshot().manager
 	if m == nil {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "the manager of this node does not run")
 	}
-	size, err := m.SaveBackup(ctx, backup.Command{Line: cfg.BackupCommand, Env: cfg.BackupEnv, Timeout: backup.CommandTimeout, Log: cfg.Log})
+	size, err := m.SaveBackup(ctx, to)
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
 	}

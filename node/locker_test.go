@@ -13,8 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // The commands of an operator who keeps the unlock key in a plain file.
@@ -36,6 +40,19 @@ func newLockedHost(t *testing.T, save, read string) *lockedHost {
 	h := &lockedHost{t: t, dir: t.TempDir()}
 	h.shell("mkdir -p disk/keys cuts")
 	h.start(openKeys(t, filepath.Join(h.dir, "disk")), save, read)
+	// A store without an identity drops its lock when it is opened.
+	n, p := &Node{}, ca.Profile{Cluster: id.New(), Node: id.New(), Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}
+	root, err := n.firstRoot(t.Context(), p.Cluster, &localv1.InitRequest{}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	me, _, err := n.ownIdentity(t.Context(), p, root, time.Now())
+	if err == nil {
+		err = h.keys.Save(me)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	return h
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/store"
 )
 
@@ -39,7 +40,10 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	if next := clusterspec.NextRootRotation(snap.Cluster()); !next.IsZero() && !now.Before(next) {
 		warnings = append(warnings, `a scheduled root rotation begins now, and waits for each node of the backup: remove lost ones with "ctl node rm"`)
 	}
-	if snap.Cluster().GetSpec().GetBackup().GetEvery() > 0 && n.cfg.BackupCommand == "" {
+	switch schedule := snap.Cluster().GetSpec().GetBackup(); {
+	case schedule.GetRepository() != "":
+		warnings = append(warnings, backup.PausedText(schedule))
+	case schedule.GetEvery() > 0 && n.cfg.BackupCommand == "":
 		warnings = append(warnings, "the scheduled backups fail until you start this daemon with --backup-command")
 	}
 	return warnings

@@ -191,7 +191,10 @@ func (r *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, lim
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
 	if r.order.json || r.order.quiet {
-		return AwaitSaved(ctx, r.api)
+		if err := AwaitSaved(ctx, r.api); !errdefs.IsFailedPrecondition(err) {
+			return err
+		}
+		return nil // autolock was turned off since the rotation
 	}
 	key, behind, err := GetUnlockKey(ctx, r.api, false)
 	if err != nil {

@@ -32,7 +32,7 @@ func backupCommand(s *iostreams.Streams) *cli.Command {
 			&cli.BoolFlag{Name: "stale", Usage: "save this manager's state without contacting the other managers"},
 			conn.TimeoutFlag(conn.TaskTimeout),
 		},
-		Subcommands: []*cli.Command{verify(s)},
+		Subcommands: []*cli.Command{downloadBackup(s), listBackups(s), verify(s)},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return takeBackup(ctx, s, c, api)
 		}),

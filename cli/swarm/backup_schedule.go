@@ -1,27 +1,34 @@
 package swarm
 
 import (
+	"context"
+	"errors"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/backup/seal"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // backupFlags returns the flags for the schedule of backups.
 func backupFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "backup-every", Usage: "save a backup every `TIME`, at least 10m, with the --backup-command of a manager's daemon (off: never)"},
+		&cli.StringFlag{Name: "backup-every", Usage: "save a backup every `TIME`, at least 10m, to --backup-repository and with the --backup-command of a manager's daemon (off: never)"},
 		&cli.StringSliceFlag{Name: "backup-recipient", Usage: "encrypt scheduled backups for the age `KEY` (age1…); replaces the previous keys"},
+		&cli.StringFlag{Name: "backup-repository", Usage: "upload scheduled backups to `LOCATION`, a bucket that nothing else uses: s3:HOST/BUCKET (off: no uploads)"},
+		&cli.StringFlag{Name: "backup-login", Usage: "the `SECRET` with the credentials of that bucket, as lines NAME=VALUE; also resumes the uploads after a restore"},
 	}
 }
 
 // setBackups parses the flags for the schedule into spec and reports whether there are any.
 func setBackups(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err error) {
-	if !c.IsSet("backup-every") && !c.IsSet("backup-recipient") {
+	if !c.IsSet("backup-every") && !c.IsSet("backup-recipient") && !setsBucket(c) {
 		return false, nil
 	}
 	if spec.Backup == nil {
@@ -44,7 +51,80 @@ func setBackups(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err erro
 		}
 		spec.Backup.Recipients = append(spec.Backup.Recipients, key)
 	}
-	return true, nil
+	return true, setBucket(c, spec.GetBackup())
+}
+
+func setsBucket(c *cli.Context) bool { return c.IsSet("backup-repository") || c.IsSet("backup-login") }
+
+// setBucket parses the flags for the bucket into schedule.
+func setBucket(c *cli.Context, schedule *modelv1.BackupSchedule) error {
+	if !setsBucket(c) {
+		return nil
+	}
+	schedule.UploadsPaused = false
+	if c.IsSet("backup-login") {
+		schedule.Login = c.String("backup-login")
+	}
+	switch location := c.String("backup-repository"); {
+	case location == "off" && c.IsSet("backup-login"):
+		return iostreams.UsageError("--backup-login cannot be used with --backup-repository off")
+	case location == "off":
+		schedule.Repository, schedule.Login = "", ""
+	case c.IsSet("backup-repository"):
+		if _, err := backupspec.ParseBucket(location); err != nil {
+			return iostreams.UsageError("--backup-repository: %v", err)
+		}
+		schedule.Repository = location
+	}
+	return nil
+}
+
+// checkBucket refuses flags for a bucket that would not lead to an upload.
+func checkBucket(c *cli.Context, b *modelv1.BackupSchedule) error {
+	switch {
+	case !setsBucket(c) || c.String("backup-repository") == "off":
+	case b.GetRepository() == "":
+		return iostreams.WithHint(iostreams.UsageError("--backup-login: the swarm has no bucket for its backups"), "add --backup-repository s3:HOST/BUCKET")
+	case b.GetLogin() == "":
+		return iostreams.WithHint(iostreams.UsageError("--backup-repository: the managers need credentials for the bucket"), "store them in a secret, and add --backup-login SECRET")
+	case b.GetEvery() == 0 && !c.IsSet("backup-every"):
+		return iostreams.WithHint(iostreams.UsageError("the swarm has no schedule, so it would upload no backup"), "add --backup-every 1h")
+	}
+	return nil
+}
+
+// reportBackup follows an update of the settings. If the update names a bucket, reportBackup waits for the result of the backup
+// that has become due.
+func reportBackup(ctx context.Context, c *cli.Context, api *conn.Conn, before, now *modelv1.Cluster) error {
+	schedule, dueAt := now.GetSpec().GetBackup(), now.GetBackups().GetScheduledAt()
+	if schedule.GetEvery() == 0 {
+		return nil
+	}
+	if !setsBucket(c) || schedule.GetRepository() == "" {
+		if dueAt != before.GetBackups().GetScheduledAt() {
+			api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
+		}
+		return nil
+	}
+	api.Waiting("a manager to upload a backup")
+	api.Background("ctl info")
+	for {
+		switch b := now.GetBackups(); {
+		case b.GetFailures() > 0:
+			return iostreams.WithHint(errors.New("the settings are stored, but the backup has failed: "+b.GetFailure()), `the managers keep trying; "ctl info" shows the last result`)
+		case b.GetSavedAt() >= dueAt:
+			api.Streams().Info("%s has uploaded a backup to %s", b.GetSavedBy(), schedule.GetRepository())
+			return nil
+		}
+		if err := api.Pause(ctx); err != nil {
+			return err
+		}
+		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+		if err != nil {
+			return err
+		}
+		now = resp.GetCluster()
+	}
 }
 
 // checkBackups refuses a schedule without a key.

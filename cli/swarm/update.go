@@ -89,7 +89,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		}
 		req := &controlv1.UpdateClusterRequest{
 			RequestId: conn.RequestID(), Version: resp.GetCluster().GetMeta().GetVersion(), Spec: &modelv1.ClusterSpec{},
-			RetryBackup: c.IsSet("backup-every"),
+			RetryBackup: c.IsSet("backup-every") || setsBucket(c),
 		}
 		proto.Merge(req.Spec, resp.GetCluster().GetSpec())
 		if _, err := setUpdated(c, req.GetSpec()); err != nil {
@@ -99,7 +99,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		if req.External, err = readExternal(c.StringSlice("external-ca")); err != nil {
 			return err
 		}
-		if err := cmp.Or(setAddresses(c, req), checkLease(req.GetSpec()), checkBackups(req.GetSpec())); err != nil {
+		if err := cmp.Or(setAddresses(c, req), checkLease(req.GetSpec()), checkBucket(c, req.GetSpec().GetBackup()), checkBackups(req.GetSpec())); err != nil {
 			return err
 		}
 		if try == 1 && c.IsSet("feature-level") { // before the settings that need it, and after their check: it never goes down
@@ -112,16 +112,13 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		updated, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
 			warnOfLostIPv6(api.Streams(), c, req.GetSpec())
-			if req.GetSpec().GetBackup().GetEvery() != 0 && updated.GetCluster().GetBackups().GetScheduledAt() != resp.GetCluster().GetBackups().GetScheduledAt() {
-				api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
-			}
 			warnOfLostEncryption(ctx, api, resp.GetCluster().GetSpec(), req.GetSpec())
 			if resp.GetCluster().GetSpec().GetAutolock() && !req.GetSpec().GetAutolock() {
 				warnOfLockedManagers(ctx, api)
 			}
 			err := printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 			reportAddresses(ctx, api, req, resp.GetCluster(), updated.GetCluster())
-			return err
+			return cmp.Or(err, reportBackup(ctx, c, api, resp.GetCluster(), updated.GetCluster()))
 		}
 		if !conn.RetriesConflict(err, try) {
 			return err

@@ -1,4 +1,5 @@
-// Package backupspec describes the jobs that back up and restore volumes: their image, arguments, secrets and results.
+// Package backupspec describes the jobs that back up and restore volumes: their image, arguments, secrets and results. It also has the
+// rules for the bucket with the backups of the swarm, whose location and login have the same syntax.
 //
 // Package cli/volume/backup creates the jobs, agent/containerd/images makes the image, and cli/backuptask runs restic in it.
 //

@@ -13,7 +13,7 @@ import (
 var (
 	// NameFields contain names, addresses and versions. They enter as they are.
 	NameFields = strings.Fields(`GetClusterResponse.manager_addresses GetClusterResponse.witness ClusterSpec.name NetworkSettings.address_pools
-		BackupStatus.saved_by NodeFeatureLevel.hostname NodeFeatureLevel.version NodeSpec.name Node.joined_from NodeStatus.observed_address NodeStatus.twin_address
+		BackupStatus.saved_by BackupSchedule.login NodeFeatureLevel.hostname NodeFeatureLevel.version NodeSpec.name Node.joined_from NodeStatus.observed_address NodeStatus.twin_address
 		NodeDescription.hostname NodeDescription.os NodeDescription.architecture NodeDescription.version NodeDescription.address NodeDescription.runtime
 		NodeDescription.devices NodeDescription.routes NodeDescription.addresses NodeDescription.data_address ManagerStatus.address
 		NodeDescription.subnets NodeDescription.floating_addresses FloatingAddress.address NodeDescription.input_firewall HostProblem.check

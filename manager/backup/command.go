@@ -1,9 +1,7 @@
 package backup
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -12,14 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/subprocess"
-	"github.com/skep-project/skep/manager/backup/seal"
 	"github.com/skep-project/skep/manager/store"
 )
 
 const (
-	// CommandTimeout limits one run of a backup command. Then the command and its child processes are killed.
+	// CommandTimeout limits one run of a backup command, and one upload. Then the command and its child processes are killed.
 	CommandTimeout = 5 * time.Minute
 	// maxCommandOutput limits the standard output of a backup command, in bytes. A command that prints more fails.
 	maxCommandOutput = 1 << 20
@@ -39,15 +35,10 @@ type Command struct {
 // Save encrypts a backup of snap for the recipients of its schedule and writes it to the standard input of the command. It returns
 // the size of the file. The command starts only when the file is complete, so that an error here leaves no partial file there.
 func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (size uint64, err error) {
-	file, err := encrypt(snap, about)
+	name, file, err := encrypt(snap, about)
 	if err != nil {
 		return 0, err
 	}
-	cluster, err := id.FromBytes(snap.Cluster().GetId())
-	if err != nil {
-		return 0, fmt.Errorf("cluster: %w", err)
-	}
-	name := fmt.Sprintf("skep-%s-%s.backup", cluster.Short(), about.At.UTC().Format("20060102T150405Z"))
 	if output, err := c.run(ctx, name, file); err != nil {
 		if ctx.Err() == nil {
 			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), output.Attr())
@@ -59,29 +50,6 @@ func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (s
 	}
 	c.Log.LogAttrs(ctx, slog.LevelInfo, "scheduled backup saved", slog.String("name", name), slog.Int("bytes", len(file)))
 	return uint64(len(file)), nil
-}
-
-// encrypt returns the file of a scheduled backup.
-func encrypt(snap *store.Snapshot, about About) ([]byte, error) {
-	if snap.Cluster().GetFips() {
-		return nil, errors.New("the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved")
-	}
-	lock, err := seal.ToKeys(snap.Cluster().GetSpec().GetBackup().GetRecipients()...)
-	if err != nil {
-		return nil, err
-	}
-	var file bytes.Buffer
-	w, err := lock.Encrypt(&file)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := Write(w, snap, about); err != nil {
-		return nil, err
-	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	return file.Bytes(), nil
 }
 
 // run runs the command and returns the last line of its error output. A command that has not read the whole file fails.

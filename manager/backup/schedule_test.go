@@ -65,7 +65,7 @@ type fakeManagers struct {
 	asked []byte
 }
 
-func (f *fakeManagers) ask(ctx context.Context, node id.ID) (*dispatchv1.SaveBackupResponse, error) {
+func (f *fakeManagers) ask(ctx context.Context, node id.ID, _ *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
 	f.asked = append(f.asked, node[0])
 	switch f.does[node[0]] {
 	case "save":

@@ -105,6 +105,7 @@ var admissionSteps = []struct {
 	{(*admission).checkTeamRules, anyRequest},
 	{(*admission).checkLabelsOfTeam, newSettings},
 	{(*admission).checkClusterVolumes, anyRequest},
+	{(*admission).checkBackupBucket, anyRequest},
 	{(*admission).keepNamesWithheld, newSettings},
 	{(*admission).keepImageProofs, anyRequest | imageCheck},
 	{(*admission).checkImageTrust, anyRequest},

@@ -21,6 +21,7 @@ func validateBackupSchedule(f *faults.List, s *modelv1.BackupSchedule) {
 	f.Check(every == 0 || every >= clusterspec.MinBackupInterval && every <= clusterspec.MaxBackupInterval,
 		"backup interval %v: want %v to %v, or 0 for none", every, clusterspec.MinBackupInterval, clusterspec.MaxBackupInterval)
 	f.Check(every == 0 || len(s.GetRecipients()) > 0, "backup recipients: want at least one key")
+	validateBackupBucket(f, s)
 	for i, key := range s.GetRecipients() { // the error does not quote it: it can be a private key
 		f.Check(strings.HasPrefix(key, "age1") && !strings.ContainsFunc(key, unicode.IsSpace), "backup recipient %d: want one public key of age (age1…)", i+1)
 	}

@@ -103,7 +103,7 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if err := request.CheckLevel(tx.Snapshot, changedSettings(c.GetSpec(), spec)); err != nil {
 			return err
 		}
-		if err := checkNetworkChange(tx.Snapshot, spec); err != nil {
+		if err := cmp.Or(checkNetworkChange(tx.Snapshot, spec), admitBackupBucket(tx, spec.GetBackup())); err != nil {
 			return err
 		}
 		c = proto.CloneOf(c)

@@ -218,7 +218,7 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 		if f == nil || f.GetRemoving() {
 			return nil // already removed
 		}
-		if err := cmp.Or(ft.refuseRotating(f), clustervolumes.CheckSecretRemoval(tx.Snapshot, f)); err != nil {
+		if err := cmp.Or(ft.refuseRotating(f), clustervolumes.CheckSecretRemoval(tx.Snapshot, f), checkBackupLoginRemoval(tx, f)); err != nil {
 			return err
 		}
 		name := f.GetSpec().GetName()

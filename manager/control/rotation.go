@@ -104,6 +104,9 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 	if err := clustervolumes.CheckRotation(tx.Snapshot, f, msg.GetData()); err != nil {
 		return err
 	}
+	if err := checkBackupLoginRotation(ctx, tx, f, msg.GetData()); err != nil {
+		return err
+	}
 	if err := ft.checkVariables(ctx, tx.Snapshot, f, msg.GetData()); err != nil {
 		return err
 	}

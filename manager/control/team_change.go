@@ -85,7 +85,7 @@ func (s *Server) changeTeam(ctx context.Context, msg teamRequest, find func(*sto
 
 func (c *teamChange) write() error {
 	spec, stacks := c.team.GetSpec(), map[string]bool{}
-	if err := cmp.Or(checkAllowanceLevel(c.tx.Snapshot, spec), checkOverlap(c.tx.Snapshot, spec)); err != nil {
+	if err := cmp.Or(checkAllowanceLevel(c.tx.Snapshot, spec), checkOverlap(c.tx.Snapshot, spec), checkBackupLoginOwner(c.tx.Snapshot, spec)); err != nil {
 		return err
 	}
 	for _, stack := range spec.GetStacks() {

@@ -102,6 +102,11 @@ func (t *changeText) backups(a, b *modelv1.Cluster) {
 	t.addIf(every != clusterspec.BackupInterval(a) && every != 0, "backups every %v", every)
 	t.addIf(every != clusterspec.BackupInterval(a) && every == 0, "no scheduled backups")
 	t.addIf(!slices.Equal(a.GetSpec().GetBackup().GetRecipients(), b.GetSpec().GetBackup().GetRecipients()), "other recipients of backups")
+	was, is := a.GetSpec().GetBackup(), b.GetSpec().GetBackup()
+	t.addIf(was.GetRepository() != is.GetRepository() && is.GetRepository() != "", "backups go to %s", is.GetRepository())
+	t.addIf(was.GetRepository() != is.GetRepository() && is.GetRepository() == "", "no bucket for backups")
+	t.addIf(was.GetLogin() != is.GetLogin() && is.GetLogin() != "", "backup login %s", is.GetLogin())
+	t.addIf(was.GetUploadsPaused() && !is.GetUploadsPaused(), "uploads of backups resumed")
 	t.addIf(a.GetBackups().GetSavedAt() != b.GetBackups().GetSavedAt(), "backup saved by %s", b.GetBackups().GetSavedBy())
 	t.addIf(a.GetBackups().GetFailures() < b.GetBackups().GetFailures(), "backup failed")
 }

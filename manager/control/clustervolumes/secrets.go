@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -66,6 +67,8 @@ func checkSecret(snap *store.Snapshot, f *modelv1.File) error {
 		return rpc.Errorf(errdefs.ErrNotFound, "secret %s was removed", name)
 	case team != nil: // some drivers read servers and mount options from their secrets
 		return refuse(hint, "team %s could change secret %s, and so the calls of the driver", team.GetSpec().GetName(), name)
+	case backupspec.IsSwarmLogin(snap.Cluster(), f):
+		return refuse(hint, "secret %s is the login for the backups of the swarm, so no driver can use it", name)
 	case f.GetSpec().GetTemplateDriver() != "":
 		return refuse(hint, "secret %s is a template, which only a task can fill in", name)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/manager/control/teams"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 func TestATeamRunsNoDriverAndMountsOnlyItsOwnVolumes(t *testing.T) {
@@ -78,6 +79,19 @@ func TestNoTeamOwnsTheSecretOfAVolume(t *testing.T) {
 		w.refused(w.volume("shop-data", `secrets {key: "a" name: "shop-key"}`), "team shop could change secret shop-key", "ctl secret create")
 		w.must(w.volume("data", `secrets {key: "a" name: "bank-key"}`))
 		w.refused(try(w, w.CreateTeam, `spec {name: "bank"}`), "volume data gives secret bank-key to its driver", "")
+	})
+}
+
+func TestNoDriverGetsTheLoginForTheBackupsOfTheSwarm(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const login, bucket = `data: "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b"`, `spec {backup {repository: "s3:host/swarm" login: %q}}`
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
+		get(w, w.CreateSecret, `spec {name: "driver"}`, login)
+		get(w, w.CreateSecret, `spec {name: "swarm"}`, login)
+		w.must(w.volume("data", `secrets {key: "a" name: "driver"}`))
+		w.refused(try(w, w.UpdateCluster, fmt.Sprintf(bucket, "driver")), "is in use by volume data", "ctl secret create")
+		get(w, w.UpdateCluster, fmt.Sprintf(bucket, "swarm"))
+		w.refused(w.volume("more", `secrets {key: "a" name: "swarm"}`), "no driver can use it", "ctl secret create")
 	})
 }
 

@@ -162,6 +162,8 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	length("tokenrotation", old.GetTokenRotation(), now.GetTokenRotation())
 	length("rootrotation", old.GetRootRotation(), now.GetRootRotation())
 	length("backupevery", old.GetBackup().GetEvery(), now.GetBackup().GetEvery())
+	addChange(out, "backuprepository", old.GetBackup().GetRepository(), now.GetBackup().GetRepository())
+	addChange(out, "backuplogin", old.GetBackup().GetLogin(), now.GetBackup().GetLogin())
 	addChange(out, "backuprecipients", strings.Join(old.GetBackup().GetRecipients(), " "), strings.Join(now.GetBackup().GetRecipients(), " "))
 	addChange(out, "standingtokens", onOff(!old.GetNoStandingTokens()), onOff(!now.GetNoStandingTokens()))
 	addChange(out, "taskhistory", strconv.FormatInt(old.GetTaskHistory(), 10), strconv.FormatInt(now.GetTaskHistory(), 10))

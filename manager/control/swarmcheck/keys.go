@@ -112,8 +112,11 @@ func backup(snap *store.Snapshot) weaknesses {
 		return weakness(wholeSwarm, `a swarm in FIPS mode has no scheduled backups; let a timer run "ctl swarm backup", and skip this check`)
 	case failing:
 		detail += "; the last attempt has failed: " + c.GetBackups().GetFailure()
-	default:
-		detail += "; the daemon of a manager needs --backup-command"
+		if schedule.GetUploadsPaused() {
+			command = "ctl swarm update --backup-login " + shell.Quote(schedule.GetLogin())
+		}
+	case schedule.GetRepository() == "":
+		detail += "; the swarm needs --backup-repository, or the daemon of a manager needs --backup-command"
 	}
 	return weakness(wholeSwarm, detail, command)
 }

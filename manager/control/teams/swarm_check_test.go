@@ -86,7 +86,7 @@ func TestACommandKeepsAScheduleAndProposesNothingThatNoNodeCanRun(t *testing.T) 
 		old := &logv1.NodeObservation{Node: n.GetId(), Description: &modelv1.NodeDescription{UsernsFault: "runc is old"}}
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: old}})
 	}
-	w.wantWeaknesses("backup", "swarm: no scheduled backup was saved; the daemon of a manager needs --backup-command [ctl swarm update --backup-every 1h0m0s]")
+	w.wantWeaknesses("backup", "swarm: no scheduled backup was saved; the swarm needs --backup-repository, or the daemon of a manager needs --backup-command [ctl swarm update --backup-every 1h0m0s]")
 	w.wantWeaknesses("default-userns", "swarm: the default is --userns host; no node can run containers with user namespaces: runc is old []")
 	w.wantWeaknesses("host-files", "")
 }

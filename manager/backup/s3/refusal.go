@@ -1,0 +1,71 @@
+package s3
+
+import (
+	"cmp"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/skep-project/skep/internal/backupspec"
+)
+
+const (
+	// maxRefusal limits how much of a refusal is read, in bytes.
+	maxRefusal = 64 << 10
+	// maxWord limits an error code or a region in bytes. A longer one is left out.
+	maxWord = 40
+)
+
+var errNotS3 = errors.New("the server does not answer as an S3 store does; check its host and port")
+
+// A refusal is an answer with another status than 200. The message of the store is left out, because it can quote the credentials.
+type refusal struct {
+	status int
+	Code   string `xml:"Code"`
+	// Region is that of the bucket, if the store names it.
+	Region string `xml:"Region"`
+}
+
+func readRefusal(resp *http.Response) *refusal {
+	r := &refusal{status: resp.StatusCode}
+	_ = xml.NewDecoder(io.LimitReader(resp.Body, maxRefusal)).Decode(r) // without a code, the status must do
+	r.Code, r.Region = plainWord(r.Code), plainWord(cmp.Or(resp.Header.Get("X-Amz-Bucket-Region"), r.Region))
+	return r
+}
+
+// plainWord returns "" for a text that is not one short word.
+func plainWord(text string) string {
+	if len(text) > maxWord || !backupspec.IsPlainName(text) {
+		return ""
+	}
+	return text
+}
+
+// Error names the answer, and what to do about it.
+func (r *refusal) Error() string {
+	text := fmt.Sprintf("the store answers %d %s", r.status, cmp.Or(r.Code, http.StatusText(r.status)))
+	if advice := r.advice(); advice != "" {
+		text += "; " + advice
+	}
+	return text
+}
+
+func (r *refusal) advice() string {
+	switch {
+	case r.status/100 == 3 && r.Region != "":
+		return "use the host of the region " + r.Region
+	case r.status/100 == 3:
+		return "Skep does not follow a redirect, so use the host of the bucket's region"
+	case r.Code == "AuthorizationHeaderMalformed":
+		return "set AWS_DEFAULT_REGION in the login to " + cmp.Or(r.Region, "the region of the bucket")
+	case r.Code == "RequestTimeTooSkewed":
+		return "correct the clock of this host"
+	case r.Code == "NoSuchBucket":
+		return "create the bucket"
+	case r.status == http.StatusForbidden || r.status == http.StatusUnauthorized:
+		return "check the credentials in the login, and their permissions"
+	}
+	return ""
+}
