@@ -66,7 +66,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"Placement":         {free: "max_replicas_per_node spread platforms", checked: "constraints", check: with((*Check).placement)},
 	"NetworkMembership": {free: "aliases", checked: "network", check: with((*Check).membership)},
 	"FileReference":     {free: "file name target uid gid mode template"},
-	"ServiceIdentity":   {free: "uid gid mode signal command tokens", checked: "expiry", check: with((*Check).identity)},
+	"ServiceIdentity":   {free: "uid gid mode signal command tokens login", checked: "expiry", check: with((*Check).identity)},
 	"IdentityToken":     {free: "name audience"},
 	"LogDriver":         {free: "tag labels", checked: "name max_size max_files", check: with((*Check).logs)},
 	"ContainerSpec": {

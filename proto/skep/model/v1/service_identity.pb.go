@@ -94,7 +94,10 @@ type ServiceIdentity struct {
 	// Sorted by name.
 	Tokens []*IdentityToken `protobuf:"bytes,6,rep,name=tokens,proto3" json:"tokens,omitempty"`
 	// A task gets one certificate with this lifetime, in nanoseconds. 0: its node renews it, with the lifetime that the swarm sets.
-	Expiry        int64 `protobuf:"varint,7,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	Expiry int64 `protobuf:"varint,7,opt,name=expiry,proto3" json:"expiry,omitempty"`
+	// Each task gets what "ctl login" needs for this swarm: a token, the address for logins, and the ctl of its node. A rule of an
+	// issuer decides whether the login succeeds.
+	Login         bool `protobuf:"varint,8,opt,name=login,proto3" json:"login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,6 +179,13 @@ func (x *ServiceIdentity) GetExpiry() int64 {
 		return x.Expiry
 	}
 	return 0
+}
+
+func (x *ServiceIdentity) GetLogin() bool {
+	if x != nil {
+		return x.Login
+	}
+	return false
 }
 
 // An IdentityToken is a file with a JSON Web Token.
@@ -710,7 +720,7 @@ var File_skep_model_v1_service_identity_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\n" +
-	"$skep/model/v1/service_identity.proto\x12\rskep.model.v1\"\xe3\x01\n" +
+	"$skep/model/v1/service_identity.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x9c\x02\n" +
 	"\x0fServiceIdentity\x12\x15\n" +
 	"\x03uid\x18\x01 \x01(\rH\x00R\x03uid\x88\x01\x01\x12\x15\n" +
 	"\x03gid\x18\x02 \x01(\rH\x01R\x03gid\x88\x01\x01\x12\x12\n" +
@@ -718,7 +728,8 @@ const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\x06signal\x18\x04 \x01(\tR\x06signal\x12\x18\n" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x124\n" +
 	"\x06tokens\x18\x06 \x03(\v2\x1c.skep.model.v1.IdentityTokenR\x06tokens\x12\x16\n" +
-	"\x06expiry\x18\a \x01(\x03R\x06expiryB\x06\n" +
+	"\x06expiry\x18\a \x01(\x03R\x06expiry\x127\n" +
+	"\x05login\x18\b \x01(\bB!\xa8\xbb\x18\x06\xba\xbb\x18\x19the identity option loginR\x05loginB\x06\n" +
 	"\x04_uidB\x06\n" +
 	"\x04_gid\"?\n" +
 	"\rIdentityToken\x12\x12\n" +
@@ -817,6 +828,7 @@ func file_skep_model_v1_service_identity_proto_init() {
 	if File_skep_model_v1_service_identity_proto != nil {
 		return
 	}
+	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_service_identity_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -111,8 +111,10 @@ type SignResponse struct {
 	// Absent also if the swarm or the service has no reserve.
 	Reserve *Certificate `protobuf:"bytes,2,opt,name=reserve,proto3" json:"reserve,omitempty"`
 	// By name.
-	FileTokens    map[string]string `protobuf:"bytes,3,rep,name=file_tokens,json=fileTokens,proto3" json:"file_tokens,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Token         string            `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	FileTokens map[string]string `protobuf:"bytes,3,rep,name=file_tokens,json=fileTokens,proto3" json:"file_tokens,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Token      string            `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
+	// It comes with the file tokens, if the identity has the option login.
+	Login         *SwarmLogin `protobuf:"bytes,5,opt,name=login,proto3" json:"login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,6 +177,67 @@ func (x *SignResponse) GetToken() string {
 	return ""
 }
 
+func (x *SignResponse) GetLogin() *SwarmLogin {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+// A SwarmLogin is what a task needs to log in to its own swarm, except for the addresses of the managers.
+type SwarmLogin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	// As in LoginAddress.
+	Pin           []byte `protobuf:"bytes,2,opt,name=pin,proto3" json:"pin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwarmLogin) Reset() {
+	*x = SwarmLogin{}
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwarmLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwarmLogin) ProtoMessage() {}
+
+func (x *SwarmLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwarmLogin.ProtoReflect.Descriptor instead.
+func (*SwarmLogin) Descriptor() ([]byte, []int) {
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SwarmLogin) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *SwarmLogin) GetPin() []byte {
+	if x != nil {
+		return x.Pin
+	}
+	return nil
+}
+
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// DER, the leaf first.
@@ -191,7 +254,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[2]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -203,7 +266,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[2]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -216,7 +279,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{2}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Certificate) GetChain() [][]byte {
@@ -267,14 +330,17 @@ type TaskState struct {
 	Published []byte `protobuf:"bytes,11,opt,name=published,proto3" json:"published,omitempty"`
 	Announced []byte `protobuf:"bytes,12,opt,name=announced,proto3" json:"announced,omitempty"`
 	// The node that runs the task. A host gets another id when it joins again.
-	Node          []byte `protobuf:"bytes,13,opt,name=node,proto3" json:"node,omitempty"`
+	Node []byte `protobuf:"bytes,13,opt,name=node,proto3" json:"node,omitempty"`
+	// Both only with the option login. The managers are those that the node knows, as HOST:PORT.
+	Login         *SwarmLogin `protobuf:"bytes,14,opt,name=login,proto3" json:"login,omitempty"`
+	Managers      []string    `protobuf:"bytes,15,rep,name=managers,proto3" json:"managers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskState) Reset() {
 	*x = TaskState{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[3]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +352,7 @@ func (x *TaskState) String() string {
 func (*TaskState) ProtoMessage() {}
 
 func (x *TaskState) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[3]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +365,7 @@ func (x *TaskState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskState.ProtoReflect.Descriptor instead.
 func (*TaskState) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{3}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TaskState) GetSettings() *v1.ServiceIdentity {
@@ -393,6 +459,20 @@ func (x *TaskState) GetNode() []byte {
 	return nil
 }
 
+func (x *TaskState) GetLogin() *SwarmLogin {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+func (x *TaskState) GetManagers() []string {
+	if x != nil {
+		return x.Managers
+	}
+	return nil
+}
+
 // Owners has ids of the host: those of the container's root, and those of the files with a key or a token.
 type Owners struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -406,7 +486,7 @@ type Owners struct {
 
 func (x *Owners) Reset() {
 	*x = Owners{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[4]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +498,7 @@ func (x *Owners) String() string {
 func (*Owners) ProtoMessage() {}
 
 func (x *Owners) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[4]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +511,7 @@ func (x *Owners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Owners.ProtoReflect.Descriptor instead.
 func (*Owners) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{4}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Owners) GetRootUid() uint32 {
@@ -475,7 +555,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[5]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +567,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[5]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +580,7 @@ func (x *Credential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credential.ProtoReflect.Descriptor instead.
 func (*Credential) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{5}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Credential) GetCertificate() *Certificate {
@@ -534,7 +614,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[6]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +626,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[6]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +639,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{6}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListCertificatesRequest) GetTasks() [][]byte {
@@ -579,7 +659,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[7]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +671,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_workload_v1_workload_proto_msgTypes[7]
+	mi := &file_skep_workload_v1_workload_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +684,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{7}
+	return file_skep_workload_v1_workload_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*v1.TaskCertificate {
@@ -626,21 +706,26 @@ const file_skep_workload_v1_workload_proto_rawDesc = "" +
 	"\x12reserve_public_key\x18\x03 \x01(\fR\x10reservePublicKey\x12\x1f\n" +
 	"\vfile_tokens\x18\x04 \x01(\bR\n" +
 	"fileTokens\x12\x1a\n" +
-	"\baudience\x18\x05 \x03(\tR\baudience\"\xae\x02\n" +
+	"\baudience\x18\x05 \x03(\tR\baudience\"\xe2\x02\n" +
 	"\fSignResponse\x12?\n" +
 	"\vcertificate\x18\x01 \x01(\v2\x1d.skep.workload.v1.CertificateR\vcertificate\x127\n" +
 	"\areserve\x18\x02 \x01(\v2\x1d.skep.workload.v1.CertificateR\areserve\x12O\n" +
 	"\vfile_tokens\x18\x03 \x03(\v2..skep.workload.v1.SignResponse.FileTokensEntryR\n" +
 	"fileTokens\x12\x14\n" +
-	"\x05token\x18\x04 \x01(\tR\x05token\x1a=\n" +
+	"\x05token\x18\x04 \x01(\tR\x05token\x122\n" +
+	"\x05login\x18\x05 \x01(\v2\x1c.skep.workload.v1.SwarmLoginR\x05login\x1a=\n" +
 	"\x0fFileTokensEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"x\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"4\n" +
+	"\n" +
+	"SwarmLogin\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\x12\x10\n" +
+	"\x03pin\x18\x02 \x01(\fR\x03pin\"x\n" +
 	"\vCertificate\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12\x12\n" +
 	"\x04root\x18\x02 \x01(\fR\x04root\x12\x1a\n" +
 	"\blifetime\x18\x03 \x01(\x03R\blifetime\x12#\n" +
-	"\routside_chain\x18\x04 \x03(\fR\foutsideChain\"\xf2\x04\n" +
+	"\routside_chain\x18\x04 \x03(\fR\foutsideChain\"\xc2\x05\n" +
 	"\tTaskState\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.skep.model.v1.ServiceIdentityR\bsettings\x120\n" +
 	"\x06owners\x18\x02 \x01(\v2\x18.skep.workload.v1.OwnersR\x06owners\x120\n" +
@@ -659,7 +744,9 @@ const file_skep_workload_v1_workload_proto_rawDesc = "" +
 	"renewedFor\x12\x1c\n" +
 	"\tpublished\x18\v \x01(\fR\tpublished\x12\x1c\n" +
 	"\tannounced\x18\f \x01(\fR\tannounced\x12\x12\n" +
-	"\x04node\x18\r \x01(\fR\x04node\x1a=\n" +
+	"\x04node\x18\r \x01(\fR\x04node\x122\n" +
+	"\x05login\x18\x0e \x01(\v2\x1c.skep.workload.v1.SwarmLoginR\x05login\x12\x1a\n" +
+	"\bmanagers\x18\x0f \x03(\tR\bmanagers\x1a=\n" +
 	"\x0fFileTokensEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"p\n" +
@@ -694,41 +781,44 @@ func file_skep_workload_v1_workload_proto_rawDescGZIP() []byte {
 	return file_skep_workload_v1_workload_proto_rawDescData
 }
 
-var file_skep_workload_v1_workload_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_skep_workload_v1_workload_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_skep_workload_v1_workload_proto_goTypes = []any{
 	(*SignRequest)(nil),              // 0: skep.workload.v1.SignRequest
 	(*SignResponse)(nil),             // 1: skep.workload.v1.SignResponse
-	(*Certificate)(nil),              // 2: skep.workload.v1.Certificate
-	(*TaskState)(nil),                // 3: skep.workload.v1.TaskState
-	(*Owners)(nil),                   // 4: skep.workload.v1.Owners
-	(*Credential)(nil),               // 5: skep.workload.v1.Credential
-	(*ListCertificatesRequest)(nil),  // 6: skep.workload.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil), // 7: skep.workload.v1.ListCertificatesResponse
-	nil,                              // 8: skep.workload.v1.SignResponse.FileTokensEntry
-	nil,                              // 9: skep.workload.v1.TaskState.FileTokensEntry
-	(*v1.ServiceIdentity)(nil),       // 10: skep.model.v1.ServiceIdentity
-	(*v1.TrustBundle)(nil),           // 11: skep.model.v1.TrustBundle
-	(*v1.TaskCertificate)(nil),       // 12: skep.model.v1.TaskCertificate
+	(*SwarmLogin)(nil),               // 2: skep.workload.v1.SwarmLogin
+	(*Certificate)(nil),              // 3: skep.workload.v1.Certificate
+	(*TaskState)(nil),                // 4: skep.workload.v1.TaskState
+	(*Owners)(nil),                   // 5: skep.workload.v1.Owners
+	(*Credential)(nil),               // 6: skep.workload.v1.Credential
+	(*ListCertificatesRequest)(nil),  // 7: skep.workload.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil), // 8: skep.workload.v1.ListCertificatesResponse
+	nil,                              // 9: skep.workload.v1.SignResponse.FileTokensEntry
+	nil,                              // 10: skep.workload.v1.TaskState.FileTokensEntry
+	(*v1.ServiceIdentity)(nil),       // 11: skep.model.v1.ServiceIdentity
+	(*v1.TrustBundle)(nil),           // 12: skep.model.v1.TrustBundle
+	(*v1.TaskCertificate)(nil),       // 13: skep.model.v1.TaskCertificate
 }
 var file_skep_workload_v1_workload_proto_depIdxs = []int32{
-	2,  // 0: skep.workload.v1.SignResponse.certificate:type_name -> skep.workload.v1.Certificate
-	2,  // 1: skep.workload.v1.SignResponse.reserve:type_name -> skep.workload.v1.Certificate
-	8,  // 2: skep.workload.v1.SignResponse.file_tokens:type_name -> skep.workload.v1.SignResponse.FileTokensEntry
-	10, // 3: skep.workload.v1.TaskState.settings:type_name -> skep.model.v1.ServiceIdentity
-	4,  // 4: skep.workload.v1.TaskState.owners:type_name -> skep.workload.v1.Owners
-	11, // 5: skep.workload.v1.TaskState.trust:type_name -> skep.model.v1.TrustBundle
-	5,  // 6: skep.workload.v1.TaskState.current:type_name -> skep.workload.v1.Credential
-	5,  // 7: skep.workload.v1.TaskState.reserve:type_name -> skep.workload.v1.Credential
-	9,  // 8: skep.workload.v1.TaskState.file_tokens:type_name -> skep.workload.v1.TaskState.FileTokensEntry
-	2,  // 9: skep.workload.v1.Credential.certificate:type_name -> skep.workload.v1.Certificate
-	12, // 10: skep.workload.v1.ListCertificatesResponse.certificates:type_name -> skep.model.v1.TaskCertificate
-	0,  // 11: skep.workload.v1.Workloads.Sign:input_type -> skep.workload.v1.SignRequest
-	1,  // 12: skep.workload.v1.Workloads.Sign:output_type -> skep.workload.v1.SignResponse
-	12, // [12:13] is the sub-list for method output_type
-	11, // [11:12] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 0: skep.workload.v1.SignResponse.certificate:type_name -> skep.workload.v1.Certificate
+	3,  // 1: skep.workload.v1.SignResponse.reserve:type_name -> skep.workload.v1.Certificate
+	9,  // 2: skep.workload.v1.SignResponse.file_tokens:type_name -> skep.workload.v1.SignResponse.FileTokensEntry
+	2,  // 3: skep.workload.v1.SignResponse.login:type_name -> skep.workload.v1.SwarmLogin
+	11, // 4: skep.workload.v1.TaskState.settings:type_name -> skep.model.v1.ServiceIdentity
+	5,  // 5: skep.workload.v1.TaskState.owners:type_name -> skep.workload.v1.Owners
+	12, // 6: skep.workload.v1.TaskState.trust:type_name -> skep.model.v1.TrustBundle
+	6,  // 7: skep.workload.v1.TaskState.current:type_name -> skep.workload.v1.Credential
+	6,  // 8: skep.workload.v1.TaskState.reserve:type_name -> skep.workload.v1.Credential
+	10, // 9: skep.workload.v1.TaskState.file_tokens:type_name -> skep.workload.v1.TaskState.FileTokensEntry
+	2,  // 10: skep.workload.v1.TaskState.login:type_name -> skep.workload.v1.SwarmLogin
+	3,  // 11: skep.workload.v1.Credential.certificate:type_name -> skep.workload.v1.Certificate
+	13, // 12: skep.workload.v1.ListCertificatesResponse.certificates:type_name -> skep.model.v1.TaskCertificate
+	0,  // 13: skep.workload.v1.Workloads.Sign:input_type -> skep.workload.v1.SignRequest
+	1,  // 14: skep.workload.v1.Workloads.Sign:output_type -> skep.workload.v1.SignResponse
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_skep_workload_v1_workload_proto_init() }
@@ -742,7 +832,7 @@ func file_skep_workload_v1_workload_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_workload_v1_workload_proto_rawDesc), len(file_skep_workload_v1_workload_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
