@@ -162,7 +162,7 @@ func TestJSONOutputFillsADocument(t *testing.T) {
 }
 
 // TestSelectScenarios checks that every compared scenario follows its base. The short form runs
-// all scenarios that need no lab hosts, at a smaller size and without targets.
+// all scenarios that need neither lab hosts nor another version, at a smaller size and without targets.
 func TestSelectScenarios(t *testing.T) {
 	all, err := selectScenarios(options{only: "deploy-large", runs: 3})
 	if err != nil || len(all) != 2 || all[0].String() != all[1].base {
@@ -172,7 +172,7 @@ func TestSelectScenarios(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range names(func(s scenario) bool { return s.kind != labHosts }) {
+	for _, name := range names(func(s scenario) bool { return s.kind != labHosts && !s.needsBase }) {
 		if !slices.ContainsFunc(short, func(s scenario) bool { return s.name == name }) {
 			t.Errorf("the short form omits %s", name)
 		}

@@ -22,7 +22,7 @@ var baseImages = []string{"library/alpine:latest", "library/alpine:3", "library/
 // programs are the images that the registry gets on request. They have the tags of the guides; their
 // versions are Debian's.
 var programs = map[string]program{
-	"nginx":    {nginx, []string{"latest", "alpine", "1", "1.29"}},
+	"nginx":    {nginx, []string{"latest", "alpine", "1", "1.29", "1.30"}},
 	"postgres": {postgres, []string{"latest", "17", "17-trixie"}},
 	"redis":    {redis, []string{"latest", "7"}},
 	"sqlite":   {sqlite, []string{"latest"}},
