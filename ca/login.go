@@ -64,6 +64,12 @@ func LoginPin(cluster id.ID, root []byte) Digest {
 	return sha256.Sum256(slices.Concat([]byte("skep login address v1\x00"), cluster[:], root))
 }
 
+// FormatLoginAddress returns the address that "ctl login" takes: ROOT@HOST:PORT,HOST:PORT. pin is a result of LoginPin.
+func FormatLoginAddress(pin []byte, managers []string) string {
+	digest, _ := DigestFromBytes(pin) // the managers send a digest
+	return DigestText(digest) + "@" + strings.Join(managers, ",")
+}
+
 // FollowRootChain returns the newest roots of a chain that begins with the root in pin. It returns an error unless each root has
 // certified the key of the next one. Unlike a handshake, it ignores the path lengths and the lifetimes of former roots.
 func FollowRootChain(pin Digest, cluster id.ID, chain []*modelv1.RootLink) (*Bundle, error) {

@@ -33,7 +33,15 @@ func (mem *member) newIdentities() *workload.Keeper {
 	cfg.Node, cfg.Sign, cfg.Container = mem.identity.Node, mem.signForTask, func(task id.ID) exec.Controller {
 		return mem.runtime.Task(exec.Spec{Cluster: mem.identity.Cluster, Node: mem.identity.Node, Task: task})
 	}
+	cfg.Managers = mem.managerAddresses
 	return workload.New(cfg)
+}
+
+func (mem *member) managerAddresses() (addresses []string) {
+	for _, m := range mem.managers().GetManagers() {
+		addresses = append(addresses, m.GetAddress())
+	}
+	return addresses
 }
 
 func (mem *member) signForTask(ctx context.Context, req *workloadv1.SignRequest) (*workloadv1.SignResponse, error) {

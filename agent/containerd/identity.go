@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
+	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/taskstate"
 	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
@@ -26,7 +27,7 @@ var errNoIdentities = taskstate.Reject(errors.New("this node cannot give certifi
 // socketVariable is where SPIFFE's libraries look for the Workload API.
 const socketVariable = "SPIFFE_ENDPOINT_SOCKET="
 
-// withIdentity mounts the files of the identity. It must follow the mounts of the service, which could hide them.
+// withIdentity mounts the files of the identity, and ctl for a login. It must follow the mounts of the service, which could hide them.
 func (c *controller) withIdentity() oci.SpecOpts {
 	return func(_ context.Context, _ oci.Client, _ *containers.Container, s *specs.Spec) error {
 		if c.spec.Template.GetIdentity() == nil {
@@ -38,8 +39,30 @@ func (c *controller) withIdentity() oci.SpecOpts {
 		if !slices.ContainsFunc(s.Process.Env, func(v string) bool { return strings.HasPrefix(v, socketVariable) }) {
 			s.Process.Env = append(s.Process.Env, socketVariable+"unix://"+identityspec.Dir+"/"+identityspec.Socket)
 		}
+		if c.spec.Template.GetIdentity().GetLogin() {
+			return addCtl(s)
+		}
 		return nil
 	}
+}
+
+// ctlPath is the path of the node's ctl in a task with the identity option login.
+const ctlPath = identityspec.CtlDir + "/ctl"
+
+// addCtl mounts this program as ctl, and tells it where the files for its login are. Its directory comes first in PATH, because an
+// older ctl in the image does not read these files.
+func addCtl(s *specs.Spec) error {
+	program, err := ownProgram(ctlPath)
+	if err != nil {
+		return err
+	}
+	s.Mounts = append(s.Mounts, program)
+	env := append(s.Process.Env, identityspec.LoginVariable+"="+identityspec.Dir+"/"+identityspec.LoginDir)
+	if search := searchPath(env); !secretenv.Is("PATH=" + search) { // the launcher sets a secret variable
+		env = append(env, "PATH="+strings.TrimSuffix(identityspec.CtlDir+":"+search, ":"))
+	}
+	s.Process.Env = mergeVariables(env)
+	return nil
 }
 
 // attachIdentity waits for the first certificate of a container.

@@ -59,6 +59,9 @@ func findProgram(image fs.FS, tmpl *modelv1.TaskTemplate, config imagespec.Image
 	if err != nil || len(c.GetDevices()) > 0 { // a CDI device can add mounts and variables
 		return err
 	}
+	if tmpl.GetIdentity().GetLogin() && (argv[0] == ctlPath || argv[0] == path.Base(ctlPath)) {
+		return nil
+	}
 	targets, paths := mountTargets(tmpl, config), programPaths(argv[0], environment(config, c, ""))
 	if len(targets)+len(paths) > maxResolvedPaths {
 		return nil

@@ -142,7 +142,7 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume, 
 			case m.Type != "bind":
 			case own[binding{m.Source, m.Destination}]:
 				err = c.mapMount(m, volumes)
-			case m.Destination == containerinit.Path || m.Destination == containerinit.LauncherPath:
+			case slices.Contains([]string{containerinit.Path, containerinit.LauncherPath, ctlPath}, m.Destination):
 				err = checkExecutableByAll(m.Source)
 			}
 			if err != nil {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
@@ -120,6 +121,12 @@ func filesOf(s *workloadv1.TaskState, now time.Time) []file {
 	for _, t := range s.GetSettings().GetTokens() {
 		files = append(files, file{tokensDir + "/" + t.GetName(), []byte(s.GetFileTokens()[t.GetName()]), true})
 	}
+	if login := s.GetLogin(); login != nil {
+		address := ca.FormatLoginAddress(login.GetPin(), s.GetManagers())
+		files = append(files,
+			file{identityspec.LoginDir + "/" + identityspec.LoginToken, []byte(login.GetToken()), true},
+			file{identityspec.LoginDir + "/" + identityspec.LoginAddress, []byte(address), false})
+	}
 	return files
 }
 
@@ -144,6 +151,9 @@ func replaceFiles(shared string, files []file, s *workloadv1.TaskState) error {
 	next := ".." + id.New().Short()
 	if err = errors.Join(err, makeDir(filepath.Join(shared, next), s.GetOwners())); err == nil && len(s.GetSettings().GetTokens()) > 0 {
 		err = makeDir(filepath.Join(shared, next, tokensDir), s.GetOwners())
+	}
+	if err == nil && s.GetLogin() != nil {
+		err = makeDir(filepath.Join(shared, next, identityspec.LoginDir), s.GetOwners())
 	}
 	for _, f := range files {
 		if err == nil {

@@ -32,7 +32,7 @@ func needsRenewal(s *workloadv1.TaskState, now time.Time) bool {
 // nextRenewal returns TaskState.renew_at after a renewal at now. roll is in [0, 1).
 func nextRenewal(s *workloadv1.TaskState, now time.Time, roll float64) int64 {
 	life := time.Duration(s.GetCurrent().GetCertificate().GetLifetime())
-	switch hasTokens := len(s.GetSettings().GetTokens()) > 0; {
+	switch hasTokens := identityspec.CountFileTokens(s.GetSettings()) > 0; {
 	case isFixed(s) && !hasTokens:
 		return 0
 	case isFixed(s), hasTokens && life > identityspec.FileTokenLife:

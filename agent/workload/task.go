@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -126,6 +127,9 @@ func (t *task) run(ctx context.Context) {
 func (t *task) step(ctx context.Context) time.Duration {
 	s := proto.CloneOf(t.view().state)
 	s.Trust = serviceca.Follow(s.GetTrust(), t.sentTrust(), time.Now())
+	if s.GetSettings().GetLogin() {
+		s.Managers = slices.Sorted(slices.Values(t.cfg.Managers())) // another order must not signal the program
+	}
 	if needsRenewal(s, time.Now()) {
 		t.renewal.try(ctx, t.log, "asking a manager for the certificate", func() error { return t.renew(ctx, s) })
 	} else {
@@ -174,7 +178,7 @@ func (t *task) renew(ctx context.Context, s *workloadv1.TaskState) (err error) {
 	default:
 		s.Current, s.Reserve, s.OnReserve = complete(current, resp.GetCertificate(), now), complete(reserve, resp.GetReserve(), now), false
 	}
-	s.FileTokens, s.RenewedFor = resp.GetFileTokens(), s.GetTrust().GetNumber()
+	s.FileTokens, s.Login, s.RenewedFor = resp.GetFileTokens(), resp.GetLogin(), s.GetTrust().GetNumber()
 	s.RenewedAt, s.RenewAt = now.UnixNano(), nextRenewal(s, now, rand.Float64()) //nolint:gosec // only spreads the load
 	return nil
 }

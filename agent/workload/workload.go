@@ -36,6 +36,8 @@ type Config struct {
 	Node id.ID
 	// Sign asks a manager.
 	Sign func(context.Context, *workloadv1.SignRequest) (*workloadv1.SignResponse, error)
+	// Managers returns the addresses of the managers that the node knows. Each task reads them at least once a minute.
+	Managers func() []string
 	// Container returns the controller of a task.
 	Container func(task id.ID) exec.Controller
 	// Listen replaces the kernel's sockets in tests. The directories are then no tmpfs.

@@ -49,6 +49,7 @@ type node struct {
 	dir        string
 	container  *container
 	socket     atomic.Pointer[bufconn.Listener]
+	known      atomic.Pointer[[]string] // the addresses of the managers
 	stop       func()
 }
 
@@ -91,6 +92,7 @@ func onNode(t *testing.T, settings *modelv1.ServiceIdentity, test func(n *node))
 func (n *node) startDaemon() {
 	n.Keeper, n.stop = n.managers.Start(workload.Config{
 		Dir: n.dir, Node: n.self, Container: func(id.ID) exec.Controller { return n.container }, Log: slog.New(slog.NewTextHandler(n.Output(), nil)),
+		Managers: func() []string { return *n.known.Load() },
 		Listen: func(string) (net.Listener, error) {
 			l := bufconn.Listen(1 << 16)
 			n.socket.Store(l)

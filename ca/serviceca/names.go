@@ -29,7 +29,7 @@ func NamesOf(c *modelv1.Cluster, service string, t *modelv1.TaskTemplate, teamOf
 			}
 		}
 	}
-	names := &modelv1.ServiceNames{CommonName: service, SpiffeId: "spiffe://" + identityspec.TrustDomain(c) + "/service/" + service}
+	names := &modelv1.ServiceNames{CommonName: service, SpiffeId: identityspec.SpiffeID(c, service)}
 	for _, host := range hosts {
 		names.DnsNames = append(names.DnsNames, host, "tasks."+host)
 	}

@@ -87,6 +87,7 @@ var flagsOfField = map[string][]string{
 	"Limits.swap_bytes":            {"memory-swap"},
 	"Limits.swappiness":            {"memory-swappiness"},
 	"Resources.generic":            {"generic-resource*"},
+	"ServiceIdentity.login":        {"identity-opt"},
 	"ServiceSpec.endpoint_mode":    {"endpoint-mode"},
 	"ServiceSpec.exclusive":        {"exclusive"},
 	"ServiceSpec.global_job":       {"mode", "schedule*"},

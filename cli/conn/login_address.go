@@ -14,8 +14,7 @@ const maxLoginManagers = 100
 
 // FormatLoginAddress returns the address that users give to "ctl login": ROOT@HOST:PORT,HOST:PORT.
 func FormatLoginAddress(a *controlv1.LoginAddress) string {
-	pin, _ := ca.DigestFromBytes(a.GetPin()) // the managers send a digest
-	return ca.DigestText(pin) + "@" + strings.Join(a.GetManagers(), ",")
+	return ca.FormatLoginAddress(a.GetPin(), a.GetManagers())
 }
 
 // ParseLoginAddress parses a result of FormatLoginAddress, in which ports are optional.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/durable"
+	"github.com/skep-project/skep/internal/identityspec"
 )
 
 // Default is the reserved name for the local daemon and its socket. No stored context has
@@ -44,6 +45,8 @@ const (
 	pendingSuffix = ".pending"
 	currentFile   = "current"
 	lockFile      = "lock"
+	// taskConfigDir is in memory, and every user of a container can write to it, also if the root file system is read-only.
+	taskConfigDir = "/dev/shm"
 	// maxName limits a context's name so that it fits into a file name.
 	maxName = 100
 	// lockWait limits how long a command waits for another one to release the directory.
@@ -56,9 +59,13 @@ const (
 type Store struct{ path string }
 
 // Open returns the store in XDG_CONFIG_HOME/skep/contexts, or in
-// HOME/.config/skep/contexts. Windows has APPDATA in place of HOME/.config. Open does not access the disk.
+// HOME/.config/skep/contexts. Windows has APPDATA in place of HOME/.config. A task that can log in
+// to its swarm has taskConfigDir in that place. Open does not access the disk.
 func Open(getenv func(string) string) *Store {
 	base := getenv("XDG_CONFIG_HOME")
+	if base == "" && getenv(identityspec.LoginVariable) != "" {
+		base = taskConfigDir
+	}
 	if variable, below := home(); base == "" && getenv(variable) != "" {
 		base = filepath.Join(getenv(variable), below)
 	}

@@ -19,26 +19,38 @@ func allow(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "allow",
 		Usage:     "add a rule that gives a role to the tokens with certain claims",
-		ArgsUsage: "ISSUER",
+		ArgsUsage: "[ISSUER]",
 		Description: "A token must have all claims of the rule; a list must contain the value. A login has the roles of all rules that its token matches. " +
-			"\"ctl login --show-claims\" prints the claims of a token. The command prints the id of the rule.",
+			"\"ctl login --show-claims\" prints the claims of a token. With --service, leave out ISSUER. The command prints the id of the rule.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "claim", Usage: "require the claim `NAME=VALUE`; a * at the end of VALUE matches any rest"},
+			&cli.StringFlag{Name: "service", Usage: "allow the tasks of the service `NAME` of this swarm, in place of --claim; adds the issuer \"" + servicesIssuer + "\" if needed"},
 		}, append(user.RoleFlags(), conn.TimeoutFlag(conn.AnswerTimeout))...),
-		Before: objects.One("issuer", listHint),
+		Before: func(c *cli.Context) error {
+			if c.IsSet("service") {
+				return checkServiceFlag(c)
+			}
+			return objects.One("issuer", listHint)(c)
+		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			rule, err := parseRule(c)
 			if err != nil {
 				return err
 			}
-			resp, err := conn.Change(ctx, api, controlv1.ControlClient.AddLoginRule, &controlv1.AddLoginRuleRequest{RequestId: conn.RequestID(), Ref: c.Args().First(), Rule: rule})
+			issuer := c.Args().First()
+			if c.IsSet("service") {
+				if issuer, rule.Claims["sub"], err = issuerAndSubject(ctx, api, c.String("service")); err != nil {
+					return explainOldManager(err)
+				}
+			}
+			resp, err := conn.Change(ctx, api, controlv1.ControlClient.AddLoginRule, &controlv1.AddLoginRuleRequest{RequestId: conn.RequestID(), Ref: issuer, Rule: rule})
 			if err != nil {
 				return explainOldManager(err)
 			}
 			s.Warnings(resp.GetWarnings())
 			user.WarnOfMissingSecrets(ctx, c, api)
 			for _, other := range resp.GetSameClaims() {
-				s.Warn("another rule has the same claims, and its role still applies; to remove it: ctl issuer disallow " + c.Args().First() + " " + formatter.ID(other))
+				s.Warn("another rule has the same claims, and its role still applies; to remove it: ctl issuer disallow " + issuer + " " + formatter.ID(other))
 			}
 			return s.Println("%s", formatter.ID(resp.GetId()))
 		}),
@@ -57,7 +69,7 @@ func parseRule(c *cli.Context) (rule *modelv1.LoginRule, err error) {
 		}
 		rule.Claims[name] = value
 	}
-	if len(rule.GetClaims()) == 0 {
+	if len(rule.GetClaims()) == 0 && !c.IsSet("service") {
 		return nil, iostreams.WithHint(iostreams.UsageError("issuer allow: want at least one --claim NAME=VALUE"), `"ctl login --show-claims" prints those of a token`)
 	}
 	rule.Role, rule.Grants, err = user.ParseRole(c)

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path/filepath"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/claims"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/oidc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/textfile"
@@ -27,6 +29,8 @@ const (
 func (r *request) jobToken(ctx context.Context, cluster id.ID, key ca.Digest) (sealed.Secret, error) {
 	text, isSet := r.s.LookupEnv(tokenVariable)
 	switch {
+	case !r.taskToken.IsZero():
+		return r.taskToken, nil
 	case r.tokenFile != "":
 		data, err := r.s.ReadText(r.tokenFile, 2*claims.MaxToken)
 		if err != nil && looksLikeToken(r.tokenFile) {
@@ -48,6 +52,27 @@ func (r *request) jobToken(ctx context.Context, cluster id.ID, key ca.Digest) (s
 		return sealed.Secret{}, iostreams.WithHint(errors.New("login: this job has no ID token"), jobHint(cluster))
 	}
 	return sealed.Secret{}, nil
+}
+
+// maxAddressFile limits the file with the address of a task's swarm, in bytes.
+const maxAddressFile = 64 << 10
+
+// useTaskFiles returns the address of the swarm that runs this task, and selects the token of the task. The node keeps both files in
+// dir current. The token is never used for an address from the command line, because another swarm could log in with it.
+func (r *request) useTaskFiles(dir string) (address string, err error) {
+	data, err := r.s.ReadText(filepath.Join(dir, identityspec.LoginAddress), maxAddressFile)
+	if err != nil {
+		return "", fmt.Errorf("login: read the address of this task's swarm: %w", err)
+	}
+	if r.tokenFile != "" || r.isPerson() {
+		return string(data), nil
+	}
+	token, err := r.s.ReadText(filepath.Join(dir, identityspec.LoginToken), 2*claims.MaxToken)
+	if err != nil {
+		return "", iostreams.WithHint(fmt.Errorf("login: read the token of this task: %w", err), "give the token to this user with: ctl service update --identity-opt uid=ID SERVICE")
+	}
+	r.taskToken, err = givenToken(dir, string(token))
+	return string(data), err
 }
 
 func jobHint(cluster id.ID) string {

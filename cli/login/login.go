@@ -27,6 +27,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/claims"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -42,7 +43,8 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Usage:     "log in to a swarm with an identity provider, or with the token of a job",
 		ArgsUsage: "[ADDRESS]",
 		Description: "The command creates or replaces a context, and makes it the current one. An admin finds ADDRESS with \"ctl issuer ls\"; " +
-			"without it, the command repeats the login of the current context. A job's token comes from --token-file, from SKEP_ID_TOKEN or from the runner of GitHub Actions. " +
+			"without it, the command repeats the login of the current context. In a task with --identity-opt login=true, it logs in to the task's own swarm. " +
+			"Another job's token comes from --token-file, from SKEP_ID_TOKEN or from the runner of GitHub Actions. " +
 			"Without such a token, the command prints a link for the browser. For registries, use \"docker login\".",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "store the login in the context `NAME`", DefaultText: "that of the last login to the swarm, or the first host in ADDRESS"},
@@ -78,6 +80,8 @@ type request struct {
 	previous *contextstore.Login
 	// repeatsJob is true if the command has no address, and the previous login was that of a job.
 	repeatsJob bool
+	// taskToken is that of the task in which the command runs, if the login is to the task's own swarm.
+	taskToken sealed.Secret
 
 	tokenFile                     string
 	device, noBrowser, showClaims bool
@@ -107,10 +111,17 @@ func parseRequest(c *cli.Context, s *iostreams.Streams) (r *request, err error) 
 	if overrides := conn.Root(c).String("context") != "" || s.Getenv("CTL_CONTEXT") != ""; overrides && r.name == "" && !contextstore.IsLocal(r.selected) {
 		r.name = r.selected
 	}
-	if c.NArg() == 0 {
-		return r, r.repeatPrevious()
+	address := c.Args().First()
+	if address == "" {
+		dir := s.Getenv(identityspec.LoginVariable)
+		if dir == "" {
+			return r, r.repeatPrevious()
+		}
+		if address, err = r.useTaskFiles(dir); err != nil {
+			return nil, err
+		}
 	}
-	pin, managers, err := conn.ParseLoginAddress(c.Args().First())
+	pin, managers, err := conn.ParseLoginAddress(address)
 	if err != nil {
 		return nil, iostreams.WithHint(iostreams.UsageError("login: address: %v", err), `"ctl issuer ls" shows it to an admin`)
 	}

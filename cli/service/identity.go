@@ -27,6 +27,7 @@ type identityOptions struct {
 	Signal  string          `json:",omitempty"`
 	Command string          `json:",omitempty"`
 	Expiry  time.Duration   `json:",omitempty"`
+	Login   bool            `json:",omitempty"`
 	Tokens  []identityToken `json:",omitempty"`
 }
 
@@ -39,7 +40,7 @@ func newIdentityOptions(i *modelv1.ServiceIdentity) *identityOptions {
 	if i == nil {
 		return nil
 	}
-	out := &identityOptions{UID: i.Uid, GID: i.Gid, Mode: i.GetMode(), Signal: i.GetSignal(), Command: i.GetCommand(), Expiry: time.Duration(i.GetExpiry())}
+	out := &identityOptions{UID: i.Uid, GID: i.Gid, Mode: i.GetMode(), Signal: i.GetSignal(), Command: i.GetCommand(), Expiry: time.Duration(i.GetExpiry()), Login: i.GetLogin()}
 	for _, t := range i.GetTokens() {
 		out.Tokens = append(out.Tokens, identityToken{t.GetName(), t.GetAudience()})
 	}

@@ -14,8 +14,8 @@ import (
 func identityFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "identity", Usage: "give each task a certificate of the service in " + identityspec.Dir + ", which its node renews; the other flags for the identity imply it"},
-		list("identity-opt", "set `KEY=VALUE[,...]` for the identity: uid, gid and mode of the key, the signal after each renewal, or the expiry of a certificate that is never renewed; "+
-			"an empty value removes the option"),
+		list("identity-opt", "set `KEY=VALUE[,...]` for the identity: uid, gid and mode of the key, the signal after each renewal, the expiry of a certificate that is never renewed, "+
+			"or login=true, with which a task can run \"ctl login\" for this swarm; an empty value removes the option"),
 		text("identity-cmd", "run `COMMAND`, a line for the container's shell, after each renewal of the certificate"),
 	}
 }

@@ -25,6 +25,7 @@ var keysOfField = map[string][]string{
 	"HealthCheck.probe":             {"x-skep"},
 	"Mount.type":                    {"volumes"},
 	"PublishedPort.from":            {"ports"},
+	"ServiceIdentity.login":         {"x-skep", "identity", "login"},
 	"ServiceSpec.min_available":     {"x-skep", "min-available"},
 	"UpdateServiceRequest.canaries": {"x-skep", "canary"},
 }

@@ -2,6 +2,6 @@ cmp -s /renew.sh /acme/last.sh && action="renew --days ${DAYS:-30} --no-random-s
 lego --server https://acme-v02.api.letsencrypt.org/directory --accept-tos --email ops@example.com \
   --domains shop.example.com --http --pem --path /acme $action
 cat /renew.sh >/acme/last.sh
-ctl login --token-file /run/identity/tokens/swarm "$SWARM"
+ctl login
 trap 'ctl logout' EXIT # a rotation of the root CA would wait for the login
 ctl secret rotate --if-changed cert /acme/certificates/shop.example.com.pem

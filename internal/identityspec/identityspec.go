@@ -29,6 +29,16 @@ const (
 	Socket = "spiffe.sock"
 )
 
+// A task with the option login has the directory LoginDir below Dir, with the files LoginToken and LoginAddress. The variable
+// LoginVariable has the path of that directory, which tells ctl that it runs in such a task. CtlDir has the ctl of the node.
+const (
+	LoginDir      = "login"
+	LoginToken    = "token"
+	LoginAddress  = "address"
+	LoginVariable = "SKEP_TASK_LOGIN"
+	CtlDir        = "/.skep-bin"
+)
+
 // The lifetimes of tokens: those in files, and those from the Workload API.
 const (
 	FileTokenLife = time.Hour
@@ -67,12 +77,28 @@ func Complete(f *faults.List, t *modelv1.TaskTemplate) {
 	expiry := time.Duration(i.GetExpiry())
 	f.Check(expiry == 0 || expiry >= MinExpiry && expiry <= MaxExpiry, "identity: expiry %v: want %v to %v", expiry, MinExpiry, MaxExpiry)
 	completeTokens(f, i.GetTokens())
+	checkUnused(f, t, Dir)
+	if i.GetLogin() {
+		checkUnused(f, t, CtlDir)
+	}
+}
+
+// checkUnused adds a fault for each mount, secret and config in a directory of the identity.
+func checkUnused(f *faults.List, t *modelv1.TaskTemplate, dir string) {
 	for _, m := range t.GetContainer().GetMounts() {
-		f.Check(!strings.HasPrefix(path.Clean(m.GetTarget())+"/", Dir+"/"), "mount at %q: the files of the identity are in %s", faults.Truncate(m.GetTarget()), Dir)
+		f.Check(!strings.HasPrefix(path.Clean(m.GetTarget())+"/", dir+"/"), "mount at %q: the files of the identity are in %s", faults.Truncate(m.GetTarget()), dir)
 	}
 	for _, r := range slices.Concat(t.GetSecrets(), t.GetConfigs()) {
-		f.Check(!strings.HasPrefix(path.Clean(r.GetTarget())+"/", Dir+"/"), "secret or config %s: the files of the identity are in %s", faults.Truncate(r.GetName()), Dir)
+		f.Check(!strings.HasPrefix(path.Clean(r.GetTarget())+"/", dir+"/"), "secret or config %s: the files of the identity are in %s", faults.Truncate(r.GetName()), dir)
 	}
+}
+
+// CountFileTokens returns how many files with a token each task gets.
+func CountFileTokens(i *modelv1.ServiceIdentity) int {
+	if i.GetLogin() {
+		return len(i.GetTokens()) + 1
+	}
+	return len(i.GetTokens())
 }
 
 func completeTokens(f *faults.List, tokens []*modelv1.IdentityToken) {
@@ -119,7 +145,7 @@ func KeyOwner(i *modelv1.ServiceIdentity, uid, gid uint32) (owner, group uint32)
 }
 
 // OptionKeys are those of SetOption.
-var OptionKeys = []string{"uid", "gid", "mode", "signal", "expiry"}
+var OptionKeys = []string{"uid", "gid", "mode", "signal", "expiry", "login"}
 
 // SetOption sets an option of --identity-opt. An empty value removes it.
 func SetOption(i *modelv1.ServiceIdentity, key, value string) (err error) {
@@ -139,6 +165,10 @@ func SetOption(i *modelv1.ServiceIdentity, key, value string) (err error) {
 		d, wrong := time.ParseDuration(cmp.Or(value, "0"))
 		if i.Expiry = int64(d); wrong != nil {
 			err = errors.New("want a duration, such as 720h")
+		}
+	case "login":
+		if i.Login, err = strconv.ParseBool(cmp.Or(value, "false")); err != nil {
+			err = errors.New("want true or false")
 		}
 	default:
 		return fmt.Errorf("unknown option %q: want one of %s", faults.Truncate(key), strings.Join(OptionKeys, ", "))
@@ -172,6 +202,7 @@ func Options(i *modelv1.ServiceIdentity) (all []string) {
 	add(i.GetMode() != 0, "mode=%04o", i.GetMode())
 	add(i.GetSignal() != "", "signal=%s", i.GetSignal())
 	add(i.GetExpiry() != 0, "expiry=%v", time.Duration(i.GetExpiry()))
+	add(i.GetLogin(), "login=%t", true)
 	return all
 }
 

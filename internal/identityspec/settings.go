@@ -59,6 +59,11 @@ func TrustDomain(c *modelv1.Cluster) string {
 	return cluster.String() + ".skep"
 }
 
+// SpiffeID returns the SPIFFE ID of a service, which is also the claim "sub" of its tokens.
+func SpiffeID(c *modelv1.Cluster, service string) string {
+	return "spiffe://" + TrustDomain(c) + "/service/" + service
+}
+
 // TokenIssuer returns the claim "iss" of the tokens of a swarm.
 func TokenIssuer(c *modelv1.Cluster) string {
 	return cmp.Or(c.GetSpec().GetServiceCerts().GetTokenIssuer(), "https://"+TrustDomain(c))

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -28,6 +29,14 @@ func PinnedRoot(r *modelv1.RootCA) []byte {
 		return r.GetCertificates()[0]
 	}
 	return nil
+}
+
+// LoginPin returns the digest in the address for logins. During a rotation it is that of the previous root, which leads to both
+// outcomes.
+func LoginPin(c *modelv1.Cluster) []byte {
+	cluster, _ := id.FromBytes(c.GetId()) // the store has validated it
+	pin := ca.LoginPin(cluster, PinnedRoot(c.GetRoot()))
+	return pin[:]
 }
 
 // DefaultJoinToken returns the default join token for a role. ok is false if the cluster has

@@ -17,6 +17,7 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/time/rate"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
@@ -117,7 +118,7 @@ func signatures(req *workloadv1.SignRequest, i *modelv1.ServiceIdentity) int {
 	if len(req.GetAudience()) > 0 {
 		return 1
 	}
-	return 2 + len(i.GetTokens())
+	return 2 + identityspec.CountFileTokens(i)
 }
 
 // accept returns an error unless a task is meant to run on a node, with an identity.
@@ -173,7 +174,20 @@ func (s signing) renew(ctx context.Context, req *workloadv1.SignRequest) (resp *
 			return nil, err
 		}
 	}
-	return resp, nil
+	if s.identity.GetLogin() {
+		resp.Login, err = s.login(ctx)
+	}
+	return resp, err
+}
+
+// login returns a token for this swarm. It does not give a role: only a rule of an issuer does.
+func (s signing) login(ctx context.Context) (*workloadv1.SwarmLogin, error) {
+	cluster, _ := id.FromBytes(s.cluster.GetId()) // the store has validated it
+	token, err := s.token(ctx, []string{ca.JobAudience(cluster)}, identityspec.FileTokenLife)
+	if err != nil {
+		return nil, err
+	}
+	return &workloadv1.SwarmLogin{Token: token, Pin: store.LoginPin(s.cluster)}, nil
 }
 
 // certificate returns nil without a key or a lifetime.

@@ -18,6 +18,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/claims"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -132,6 +133,26 @@ func TestARenewalHasTheNamesOfTheStateAndWritesNoEntry(t *testing.T) {
 	}
 	if m.db.Snapshot().Index() != index || strings.Contains(m.journal.String(), resp.GetFileTokens()["vault"]) {
 		t.Error("the renewal has written a log entry, or its token to the journal")
+	}
+}
+
+func TestOnlyATaskThatAsksForALoginGetsATokenForItsSwarm(t *testing.T) {
+	t.Parallel()
+	m := newManager(t)
+	if resp, err := m.sign(nodeA, m.running()); err != nil || resp.GetLogin() != nil {
+		t.Errorf("without the option: got a login, or the error %v", err)
+	}
+	m.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
+	job := m.service("renew", &modelv1.ServiceIdentity{Login: true})
+	resp, err := m.sign(nodeA, m.task(id.New(), job, taskstate.Running, taskstate.Running))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := m.db.Snapshot().Cluster()
+	set, err := claims.OfToken(resp.GetLogin().GetToken())
+	got, want := set.One("sub")+" "+set.One("aud"), "spiffe://example.test/service/renew "+ca.JobAudience(id.ID(c.GetId()))
+	if err != nil || got != want || !bytes.Equal(resp.GetLogin().GetPin(), store.LoginPin(c)) {
+		t.Errorf("got a token for %s and the pin %x (%v), want %s and %x", got, resp.GetLogin().GetPin(), err, want, store.LoginPin(c))
 	}
 }
 

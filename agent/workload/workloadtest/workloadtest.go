@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/workload"
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
@@ -21,6 +22,9 @@ const (
 	Domain   = "example.test"
 	SpiffeID = "spiffe://" + Domain + "/service/web"
 )
+
+// Pin is the digest in the address for logins.
+var Pin = ca.Digest{1}
 
 // Managers sign for any task of the service web. Their methods are safe for concurrent use.
 type Managers struct {
@@ -121,6 +125,9 @@ func (m *Managers) sign(_ context.Context, req *workloadv1.SignRequest) (*worklo
 	resp := &workloadv1.SignResponse{Certificate: certificate(req.GetPublicKey(), expiry), Reserve: certificate(req.GetReservePublicKey(), reserve), FileTokens: map[string]string{}}
 	for _, t := range m.identity.GetTokens() {
 		resp.FileTokens[t.GetName()] = token(t.GetAudience(), identityspec.FileTokenLife)
+	}
+	if m.identity.GetLogin() {
+		resp.Login = &workloadv1.SwarmLogin{Token: token([]string{"swarm"}, identityspec.FileTokenLife), Pin: Pin[:]}
 	}
 	if len(req.GetAudience()) > 0 {
 		resp.Token = token(req.GetAudience(), identityspec.TokenLife)

@@ -33,6 +33,8 @@ func (t *translator) identityOption(at Path, i *modelv1.ServiceIdentity, key str
 	case key == "tokens":
 		i.Tokens = t.identityTokens(at, value)
 		return
+	case key == "login":
+		text = fmt.Sprint(value)
 	case !isText && !isNumber:
 		t.fault(at, "want a text or a whole number")
 		return

@@ -69,7 +69,7 @@ services:
       driver: journald
       options: {tag: monitor, labels: tier}
     x-skep:
-      identity: {command: /reload}
+      identity: {command: /reload, login: true}
       health-http: 9100/metrics
       health-allow-loopback: true
       health-action: withdraw

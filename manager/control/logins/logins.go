@@ -76,10 +76,9 @@ func (s *Server) GetRootChain(_ context.Context, msg *controlv1.GetRootChainRequ
 	return &controlv1.GetRootChainResponse{Chain: store.RootChain(c, msg.GetPin()), Cluster: c.GetId()}, nil
 }
 
-// address returns the address for logins. During a rotation it has the previous root, which leads to both outcomes.
+// address returns the address for logins.
 func (s *Server) address(snap *store.Snapshot) *controlv1.LoginAddress {
-	pin := ca.LoginPin(idOf(snap.Cluster().GetId()), store.PinnedRoot(snap.Cluster().GetRoot()))
-	a := &controlv1.LoginAddress{Pin: pin[:]}
+	a := &controlv1.LoginAddress{Pin: store.LoginPin(snap.Cluster())}
 	for _, m := range s.cfg.Managers(snap).GetManagers() {
 		a.Managers = append(a.Managers, m.GetAddress())
 	}
