@@ -22,11 +22,32 @@ services:
       resources:
         reservations: {memory: 64M}
 
+  renew:
+    image: goacme/lego:v4.9.1
+    entrypoint: [sh, -e, /renew.sh]
+    networks: [front]
+    configs: [{source: renew, target: /renew.sh}]
+    volumes: ["acme:/acme"]
+    depends_on: {traefik: {condition: service_healthy}} # Let's Encrypt reaches the job through the proxy
+    x-skep:
+      schedule: "23 4 * * *"
+      schedule-deadline: 1h
+      run-on-deploy: true
+      identity: {login: true}
+    deploy:
+      mode: replicated-job
+      restart_policy: {condition: none}
+      placement: {constraints: [node.role==manager]} # the volume has the private keys
+
 networks:
   front: {name: front}
 
 configs:
   routes: {file: routes.yml}
+  renew: {file: renew.sh}
+
+volumes:
+  acme:
 
 secrets:
-  cert: {external: true} # the job "renew" replaces its data
+  cert: {external: true, x-skep: {supplied: true}} # the job "renew" replaces its data

@@ -12,7 +12,7 @@ http:
     retry: {retry: {attempts: 10, initialInterval: 500ms}} # the job has only just started
   services:
     shop: {loadBalancer: {servers: [{url: "http://shop_web:8080"}], serversTransport: fresh}}
-    renew: {loadBalancer: {servers: [{url: "http://renew"}]}}
+    renew: {loadBalancer: {servers: [{url: "http://proxy_renew"}]}}
   serversTransports:
     # The swarm balances connections. With one for each request, a canary gets its share, and a dead host none.
     fresh: {maxIdleConnsPerHost: -1}

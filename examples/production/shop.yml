@@ -3,18 +3,28 @@ x-hardened: &hardened
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
+x-application: &application
+  <<: *hardened
+  image: ${IMAGE:?set it to the image to deploy}
+  user: "65532:65532"
+  secrets: [password]
+  environment:
+    PGHOST: db
+    PGUSER: postgres # the superuser; give a real application a role of its own
+    PGPASSWORD: '{{secret "password"}}'
+    PGSSLMODE: disable # the swarm encrypts the traffic between hosts
+
 services:
+  migrate:
+    <<: *application
+    command: [migrate]
+    depends_on: {db: {condition: service_healthy}}
+    deploy: {mode: replicated-job, restart_policy: {condition: none}}
+
   web:
-    <<: *hardened
-    image: ${IMAGE:?set it to the image to deploy}
-    user: "65532:65532"
+    <<: *application
     networks: [front, default]
-    secrets: [password]
-    environment:
-      PGHOST: db
-      PGUSER: postgres # the superuser; give a real application a role of its own
-      PGPASSWORD: '{{secret "password"}}'
-      PGSSLMODE: disable # the swarm encrypts the traffic between hosts
+    depends_on: {migrate: {condition: service_completed_successfully}}
     healthcheck: {interval: 10s, start_interval: 1s}
     x-skep:
       health-http: 8080/ # needs no database, whose failure would otherwise stop all replicas
@@ -59,4 +69,4 @@ volumes:
     driver_opts: {pin: "true"} # the database never starts on a node without its data
 
 secrets:
-  password: {name: shop_password, external: true}
+  password: {name: shop_password, external: true, x-skep: {generated: true}}

@@ -201,7 +201,7 @@ func loseDatabaseHost(t *trial) {
 	}
 	t.join(spare, t.typedFrom(nodeDownPage, t.admin, "### Remove a manager", "dev02="+host))
 	t.nodes[slices.Index(t.nodes, host)] = spare
-	t.typedFrom(nodeDownPage, t.admin, "### Update what refers to the old host")
+	t.do("ctl service update -q --force proxy_renew") // the job needs no change
 	if !t.failover {
 		t.do("ctl volume backup create shop_data")
 	}
@@ -222,7 +222,7 @@ func rotateRoot(t *trial) {
 		t.Error("the swarm has its former root")
 	}
 	t.on(desk, "ctl service ls", "shop_web")
-	t.do("ctl service update -q --force renew") // the job still logs in
+	t.do("ctl service update -q --force proxy_renew") // the job still logs in
 }
 
 // sample returns the different versions and certificates in a series of answers. It misses one of three replicas once in ten
@@ -247,27 +247,28 @@ func (t *trial) wantVersions(want ...string) {
 
 func renewCertificate(t *trial) {
 	_, before := t.sample()
-	t.do("ctl service update -q --env-add DAYS=9999 --force renew")
+	t.do("ctl service update -q --env-add DAYS=9999 --force proxy_renew")
 	_, renewed := t.sample()
 	if len(renewed) != 1 || slices.Contains(before, renewed[0]) {
 		t.Errorf("the client gets the certificates %q after %q, want one new one", renewed, before)
 	}
-	t.do("ctl service update -q --env-rm DAYS --force renew")
+	t.do("ctl service update -q --env-rm DAYS --force proxy_renew")
 	if _, next := t.sample(); !slices.Equal(next, renewed) {
 		t.Errorf("after a run on an ordinary day, the client gets the certificates %q, want still %q", next, renewed)
 	}
 }
 
-// deployBadVersion deploys a program that exits at once.
+// deployBadVersion deploys a program that exits at once with 0, which only the migration may do.
 func deployBadVersion(t *trial) {
 	before, _ := t.sample()
-	t.MustExit(desk, prelude+t.code("## Deploy a new version", "ctl service run=#", "shop:2=shop:bad"), 1)
+	t.MustExit(desk, prelude+t.code("## Deploy a new version", "shop:2=shop:bad"), 1)
 	t.prints(recoveryLimit, "ctl explain shop_web", "rolled back")
 	t.wantVersions(before...)
 }
 
 func deployCanary(t *trial) {
-	t.on(desk, t.code("## Deploy a new version"), "migrating to version 2")
+	t.on(desk, t.code("## Deploy a new version"))
+	t.prints(recoveryLimit, "ctl service logs shop_migrate", "migrating to version 2")
 	t.on(desk, "ctl explain shop_web", "ctl service promote shop_web")
 	t.do("ctl service ps -f desired-state=running shop_web | grep -c shop:2", "1\n")
 	t.wantVersions("version 1", "version 2")

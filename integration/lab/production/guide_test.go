@@ -3,6 +3,7 @@
 package production
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -39,21 +40,28 @@ func newSwarm(t *testing.T, failover bool) *swarm {
 	var err error
 	s.store, err = s.Lab.StartStore(s.Ctx)
 	s.check(err, s.Hosts[desk].Boot(s.Ctx))
+	for _, bucket := range []string{"swarm-backups", "shop-backups"} {
+		s.check(os.Mkdir(s.store.MachinePath(filepath.Dir(lab.StoreDir)+"/"+bucket), 0o700))
+	}
 	s.values = strings.NewReplacer(
 		"192.0.2.10", s.address(),
-		"https://s3.example.com", strings.TrimPrefix(s.store.S3, "s3:"), // the two buckets are folders of one
+		"https://s3.example.com", strings.TrimSuffix(strings.TrimPrefix(s.store.S3, "s3:"), "/backups"),
 		"acme-v02.api.letsencrypt.org/directory", s.Hosts[desk].Address().String()+":14000/dir",
+		"systemd-creds", "sh /etc/skep/creds",
 		"23 4 * * *", fixture.DistantSchedule(), "@hourly", "'"+fixture.DistantSchedule()+"'")
 	s.prepareDesk()
 	acmeRoot := s.startPebble()
 	s.PushExample(source, "example/shop")
-	s.check(s.Lab.PushImages(s.Ctx, "postgres"), s.Lab.PushProgram(s.Ctx, "/bin/false", "", "example/shop:bad"),
+	s.check(s.Lab.PushImages(s.Ctx, "postgres"), s.Lab.PushProgram(s.Ctx, "/bin/true", "", "example/shop:bad"),
 		s.Lab.PushProgram(s.Ctx, traefik, "", "library/traefik:v3"), s.Lab.PushProgram(s.Ctx, lego, acmeRoot, "goacme/lego:v4.9.1"))
 	return s
 }
 
 // address returns the floating address.
 func (s *swarm) address() string { return s.Lab.SpareAddresses(0)[0].String() }
+
+// withoutTPM stands in for systemd-creds. Its last two arguments are the input and the output.
+const withoutTPM = `case $1 in encrypt) cat >"$5" ;; decrypt) cat "$3" ;; esac`
 
 // prepareDesk gives the desk its programs, and the example with the values of the lab.
 func (s *swarm) prepareDesk() {
@@ -67,7 +75,8 @@ func (s *swarm) prepareDesk() {
 			return err
 		}
 		return os.WriteFile(path, []byte(s.values.Replace(string(text))), 0)
-	}), os.WriteFile(dir+"/etc/skep/s3.env", []byte(lab.S3Login), 0o600), os.WriteFile(dir+"/shop-s3.env", []byte(lab.S3Login), 0o600))
+	}), os.WriteFile(dir+"/swarm-s3.env", []byte(lab.S3Login), 0o600), os.WriteFile(dir+"/shop-s3.env", []byte(lab.S3Login), 0o600),
+		os.WriteFile(dir+"/etc/skep/creds", []byte(withoutTPM), 0o600))
 	for _, variable := range []string{"SKEP_PEBBLE", "SKEP_PROMETHEUS", "SKEP_PROMTOOL"} {
 		s.on(desk, "mkdir -p /tmp/bin; ln -s "+s.Share(desk, testenv.Built(s, variable))+" /tmp/bin")
 	}
@@ -113,25 +122,69 @@ func (s *swarm) typedFrom(path, host, words string, changes ...string) string {
 func (s *swarm) followGuide() {
 	s.typed(desk, "## Create the keys")
 	s.install(s.admin)
-	token := s.typed(s.admin, "create the swarm")
+	token := s.typed(s.admin, "create the swarm", "PUBLIC_KEY="+s.on(desk, "age-keygen -y ~/swarm.key"))
 	for _, host := range s.nodes[1:] {
 		s.join(host, token)
 	}
 	s.typed(s.admin, "## Serve HTTPS")
 	s.typed(s.admin, "## Deploy as a team")
 	s.copyTo(desk, "shop.ctx", s.Hosts[s.admin].MachinePath(folder+"/shop.ctx"))
-	backups := []string{"PUBLIC_KEY=" + s.on(desk, "age-keygen -y ~/swarm.key")}
 	if s.failover {
 		s.createClusterVolume()
-		backups = append(backups, "ctl secret=#", "ctl volume=#")
 	}
 	s.typed(desk, "and deploy there")
-	s.typed(s.admin, "## Back up", backups...)
+	if !s.failover {
+		s.typed(s.admin, "## Back up")
+	}
 	s.typed(desk, "## Get alerts")
 	s.startPrometheus()
 	s.checkSwarmBackup()
 	s.checkFindings()
 	s.on(desk, "ctl explain", "All services are running")
+	s.editRoutes()
+	s.do("ctl swarm unlock-key --rotate -q >/dev/null") // each manager must still unlock itself after its power cut
+}
+
+// editRoutes checks that a deployment applies an edited config, and keeps the certificate.
+func (s *swarm) editRoutes() {
+	const certificate = "ctl secret ls --filter name=cert --format '{{.Version}}'"
+	before := s.do(certificate)
+	s.on(s.admin, "echo '# edited' >>routes.yml\n"+s.code("## Serve HTTPS", "ctl issuer=#"))
+	s.do("ctl exec proxy_traefik.1 cat /routes.yml", "# edited")
+	if after := s.do(certificate); after != before {
+		s.Errorf("the certificate has the version %s, want still %s", after, before)
+	}
+}
+
+// maxCommands is how many commands the guide may need before the first update.
+const maxCommands = 15
+
+func TestTheGuideNeedsFewCommandsBeforeTheFirstUpdate(t *testing.T) {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	setup, _, _ := strings.Cut(strings.ReplaceAll(string(text), "\\\n", ""), "## Deploy a new version")
+	lines := 0
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(setup, -1) {
+		lines += strings.Count(block[1], "\n")
+	}
+	if lines == 0 || lines > maxCommands {
+		t.Errorf("the guide has %d command lines before the first update, want 1 to %d", lines, maxCommands)
+	}
+}
+
+func TestTheExampleSealsTheUnlockKeyAsTheTestedRecipeDoes(t *testing.T) {
+	for file, words := range map[string]string{"/etc/skep/save-unlock-key": "### With a TPM", "/etc/default/skep": tpmFlag} {
+		text, err := os.ReadFile(source + file)
+		recipe, recipeErr := guide.Code(autolockPage, words)
+		if err := errors.Join(err, recipeErr); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(recipe, string(text)) && !strings.Contains(string(text), strings.TrimSpace(recipe)) {
+			t.Errorf("%s: got %q, want the recipe %q", file, text, recipe)
+		}
+	}
 }
 
 // install boots an empty host, and gives it the folder and the settings.
@@ -178,20 +231,16 @@ func (s *swarm) checkFindings() {
 	s.prints(recoveryLimit, accept+" --format '{{len .Findings}} findings'", "0 findings") // nodes may still pull spare images
 }
 
-// checkSwarmBackup checks that the bucket has a backup of the swarm, which the key on the desk opens.
+// checkSwarmBackup checks that the bucket gets a backup with the application, which the key on the desk opens.
 func (s *swarm) checkSwarmBackup() {
+	s.on(s.admin, "ctl swarm update --backup-every 2h --backup-login-file swarm-s3.env") // in place of an hour's wait
 	s.prints(recoveryLimit, "ctl swarm check --format '{{range .Passed}}<{{.}}>{{end}}'", "<backup>")
-	s.downloadSwarmBackup(desk)
-	s.on(desk, "ctl swarm backup verify --identity ~/swarm.key swarm.backup", "shop_db", "renew")
+	s.downloadSwarmBackup()
 }
 
-// downloadSwarmBackup puts the newest backup of the swarm into the folder of a host.
-func (s *swarm) downloadSwarmBackup(host string) {
-	saved, err := filepath.Glob(s.store.MachinePath(lab.StoreDir + "/swarm-backups/*"))
-	if len(saved) == 0 {
-		s.Fatalf("the bucket has no backup of the swarm: %v\n%s", err, s.do("ctl info"))
-	}
-	s.copyTo(host, "swarm.backup", slices.Max(saved))
+// downloadSwarmBackup puts the newest backup of the swarm into the folder of the desk.
+func (s *swarm) downloadSwarmBackup() {
+	s.on(desk, "rm -f swarm.backup\n"+s.codeIn(allHostsLostPage, "### Download the backup"), "shop_db", "proxy_renew")
 }
 
 // copyTo copies a file of the machine into the folder of a host.

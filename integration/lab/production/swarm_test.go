@@ -101,7 +101,8 @@ func (s *swarm) printsOn(host string, limit time.Duration, line string, want ...
 // startDaemon starts a daemon with the flags that systemd would read.
 func (s *swarm) startDaemon(host string) {
 	s.Helper()
-	s.check(s.Hosts[host].StartDaemon(s.Ctx, strings.Fields(s.Must(host, `. /etc/default/skep; echo "$SKEP_FLAGS"`))...))
+	flags := strings.TrimSpace(s.Must(host, ". /etc/default/skep; "+splitFlags))
+	s.check(s.Hosts[host].StartDaemon(s.Ctx, strings.Split(flags, "\n")...))
 	s.Until(host, "ctl info | grep Swarm:", "Swarm: ")
 }
 
