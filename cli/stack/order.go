@@ -70,8 +70,8 @@ func (d *deployment) obstacle(on stackspec.Dependency, services map[string]stack
 		return "service " + on.Service + " is no job, so it does not complete; add deploy: {mode: replicated-job} to it"
 	case on.Condition == stackspec.Healthy && isJob:
 		return "service " + on.Service + " is a job, so it does not stay healthy; use the condition " + string(stackspec.Completed)
-	case scheduleAfter(d.have.services[on.Service].GetService().GetSpec(), other.Spec) != nil:
-		return "job " + on.Service + " has a schedule, so a deployment starts no run"
+	case !other.RunOnDeploy && scheduleAfter(d.have.services[on.Service].GetService().GetSpec(), other.Spec) != nil:
+		return "job " + on.Service + " has a schedule, so a deployment starts no run; add x-skep: {run-on-deploy: true} to it"
 	case d.c.Bool("detach"):
 		return "--detach does not wait for the condition " + string(on.Condition)
 	}

@@ -1,7 +1,14 @@
 package stack
 
 import (
+	"cmp"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/servicemode"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -13,3 +20,36 @@ func scheduleAfter(stored, wanted *modelv1.ServiceSpec) *modelv1.Schedule {
 	}
 	return stored.GetSchedule()
 }
+
+// addRun lets the update of a job with run-on-deploy start a run, or wait for one, unless a run has completed since a deployment
+// last changed the containers. revises reports that this update changes them.
+//
+// A label has the number of the first such run. The revision of a run would not do, because a rotation changes the revision too,
+// also one that the job itself has started.
+func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
+	svc, last := old.GetService(), servicemode.LastRun(old.GetService())
+	first, err := strconv.ParseUint(svc.GetSpec().GetLabels()[stackspec.RunLabel], 10, 64)
+	cause := ""
+	switch {
+	case revises:
+		cause = "the containers change"
+	case err != nil:
+		cause = "run-on-deploy is new"
+	case servicemode.LastCompleted(svc).GetNumber() >= first:
+	case last.GetNumber() >= first && last.GetEndedAt() == 0:
+		u.goal.NoRun = false
+	default:
+		cause = "no run with these settings has completed"
+	}
+	if cause != "" {
+		first = last.GetNumber() + 1 // the request fails if another run starts before it
+		u.request.Template = proto.CloneOf(cmp.Or(u.request.GetTemplate(), old.GetTemplate()))
+		u.request.Template.Force++
+		u.differences, u.goal.NoRun = append(u.differences, newRun(cause)), false
+	}
+	u.request.Spec = proto.CloneOf(u.request.GetSpec())
+	u.request.Spec.Labels[stackspec.RunLabel] = strconv.FormatUint(first, 10)
+}
+
+// newRun describes that the deployment runs a scheduled job.
+func newRun(cause string) difference { return difference{"+", "run", "", "now, because " + cause} }

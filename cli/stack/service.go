@@ -40,11 +40,15 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	if err != nil {
 		return action{}, err
 	}
+	plan := func(now *controlv1.ServiceView) (update, error) { return d.newUpdate(now, s) }
 	if old == nil {
-		all := settingsOf(s.Spec).with(templateSettings(s.Template), refSettings(s.Networks))
+		differences := compare(nil, settingsOf(s.Spec).with(templateSettings(s.Template), refSettings(s.Networks)))
+		if s.RunOnDeploy {
+			differences = append(differences, newRun("the job is new"))
+		}
 		request := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth}
-		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, request) }}
-		return action{step: create, sign: "+", object: "service " + name, differences: compare(nil, all),
+		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, request, plan) }}
+		return action{step: create, sign: "+", object: "service " + name, differences: differences,
 			change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateService{CreateService: request}}}, nil
 	}
 	u, err := d.newUpdate(old, s)
@@ -58,7 +62,6 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
 		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
-	plan := func(now *controlv1.ServiceView) (update, error) { return d.newUpdate(now, s) }
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, u, plan) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
 	u.request.RegistryAuth, a.change = auth, &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}}
 	if len(u.differences) > 0 {
@@ -110,20 +113,27 @@ func tagOf(image string) string {
 	return repository + ":" + tag
 }
 
-func (d *deployment) createService(ctx context.Context, request *controlv1.CreateServiceRequest) error {
+func (d *deployment) createService(ctx context.Context, s stackspec.Service, request *controlv1.CreateServiceRequest, plan planner) error {
 	d.pinVersions(request.GetTemplate())
 	resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.CreateService, request)
 	if err != nil {
 		return d.explainMissingVersion(ctx, request.GetSpec().GetName(), request.GetTemplate(), err)
 	}
 	d.streams().Warnings(resp.GetWarnings())
+	if s.RunOnDeploy { // only an update can start a run of a scheduled job
+		u, err := d.planAgain(ctx, formatter.ID(resp.GetId()), plan)
+		if err != nil {
+			return err
+		}
+		return d.updateService(ctx, u, plan)
+	}
 	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil}
 	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
 	return nil
 }
 
 // updateService sends an update. After a conflicting change it reads the service again, and retries with the update from plan.
-func (d *deployment) updateService(ctx context.Context, u update, plan func(*controlv1.ServiceView) (update, error)) error {
+func (d *deployment) updateService(ctx context.Context, u update, plan planner) error {
 	auth, name := u.request.GetRegistryAuth(), u.request.GetSpec().GetName()
 	for try := 1; ; try++ {
 		d.pinVersions(u.request.GetTemplate())
@@ -137,15 +147,23 @@ func (d *deployment) updateService(ctx context.Context, u update, plan func(*con
 		if !conn.RetriesConflict(err, try) {
 			return d.explainMissingVersion(ctx, name, u.request.GetTemplate(), err)
 		}
-		now, err := conn.Read(ctx, d.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: u.request.GetRef()})
-		if err != nil {
-			return err
-		}
-		if u, err = plan(now.GetService()); err != nil {
+		if u, err = d.planAgain(ctx, u.request.GetRef(), plan); err != nil {
 			return err
 		}
 		u.request.RegistryAuth = auth
 	}
+}
+
+// A planner returns the update for a service in its present state.
+type planner func(*controlv1.ServiceView) (update, error)
+
+// planAgain reads a service, and returns its update.
+func (d *deployment) planAgain(ctx context.Context, ref string, plan planner) (update, error) {
+	now, err := conn.ReadForChange(ctx, d.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: ref})
+	if err != nil {
+		return update{}, err
+	}
+	return plan(now.GetService())
 }
 
 // An update leads from the present state of a service to that of the stack.
@@ -231,6 +249,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	u.goal.Update = paused || awaited || u.hasPassword || revises
 	u.addCanaries(old, s.Canaries, revises, d.undoes(old, template))
 	u.goal.NoRun = spec.GetSchedule() != nil
+	if s.RunOnDeploy {
+		u.addRun(old, revises)
+	}
 	return u, nil
 }
 

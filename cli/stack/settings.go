@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,6 +26,9 @@ const hidden = "-"
 
 // identity is the name of the identity, which is a setting also without options.
 const identity = "x-skep.identity"
+
+// runLabel is the name of the label that stands for run-on-deploy.
+const runLabel = "deploy.labels." + stackspec.RunLabel
 
 // names maps fields to their names in a stack file, where these differ. An empty name adds no level.
 var names = map[protoreflect.FullName]string{
@@ -92,6 +96,10 @@ func settingsOf(m proto.Message) settings {
 	}
 	s := settings{}
 	s.add("", m.ProtoReflect())
+	if _, has := s[runLabel]; has { // its value is no setting
+		delete(s, runLabel)
+		s["x-skep.run-on-deploy"] = "true"
+	}
 	return s
 }
 

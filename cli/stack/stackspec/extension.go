@@ -20,7 +20,7 @@ import (
 const ownKey = "x-skep"
 
 const ownKeys = "canary, csi-controller, csi-node, exclusive, health-action, health-allow-loopback, health-http, health-tcp, identity, " +
-	"max-concurrent, min-available, no-health-helper, schedule, schedule-deadline, schedule-keep, schedule-overlap and schedule-timezone"
+	"max-concurrent, min-available, no-health-helper, run-on-deploy, schedule, schedule-deadline, schedule-keep, schedule-overlap and schedule-timezone"
 
 // setExtension translates x-skep. The service must have its mode and its health check.
 func (t *translator) setExtension(out *Service, value any) {
@@ -57,7 +57,7 @@ func (t *translator) setExtension(out *Service, value any) {
 			t.setMinAvailable(at, out, text)
 		case "no-health-helper":
 			t.setNoHealthHelper(at, out.Template.GetContainer(), text)
-		case scheduleKey, "schedule-deadline", "schedule-keep", "schedule-overlap", "schedule-timezone":
+		case scheduleKey, "run-on-deploy", "schedule-deadline", "schedule-keep", "schedule-overlap", "schedule-timezone":
 			schedule[key] = text
 		default:
 			if len(clientsIn(key, own[key])) > 0 {
@@ -67,7 +67,7 @@ func (t *translator) setExtension(out *Service, value any) {
 			}
 		}
 	}
-	t.setSchedule(out.Path.With(ownKey), out.Spec, schedule)
+	t.setSchedule(out, schedule)
 	if value, ok := own[allowLoopbackKey]; ok {
 		t.allowLoopback(out.Path.With(ownKey, allowLoopbackKey), out.Template.GetContainer().GetHealth().GetProbe(), fmt.Sprint(value))
 	}

@@ -15,6 +15,9 @@ import (
 // ScheduleLabel marks a job whose schedule comes from a stack file, so that a later file without the schedule removes it.
 const ScheduleLabel = "skep.stack.schedule"
 
+// RunLabel marks a job with run-on-deploy. Its value is the number of the first run with the deployed settings.
+const RunLabel = "skep.stack.run"
+
 // scheduleKey is the key of x-skep with the cron expression. The keys of its options begin with it.
 const scheduleKey = "schedule"
 
@@ -25,9 +28,10 @@ func hasSchedule(extension any) bool {
 	return has
 }
 
-// setSchedule translates the keys of a schedule, which have the names and values of the flags of "ctl service create". at is
-// the path of x-skep.
-func (t *translator) setSchedule(at Path, spec *modelv1.ServiceSpec, texts map[string]string) {
+// setSchedule translates the keys of a schedule, which have the names and values of the flags of "ctl service create", and
+// run-on-deploy.
+func (t *translator) setSchedule(out *Service, texts map[string]string) {
+	at, spec := out.Path.With(ownKey), out.Spec
 	_, hasTimes := texts[scheduleKey]
 	switch {
 	case len(texts) == 0:
@@ -63,6 +67,12 @@ func (t *translator) setSchedule(at Path, spec *modelv1.ServiceSpec, texts map[s
 		}
 	}
 	spec.Schedule, spec.Labels[ScheduleLabel] = s, "true"
+	if text, has := texts["run-on-deploy"]; has {
+		out.RunOnDeploy = choose(t, at.With("run-on-deploy"), text, map[string]bool{"true": true, "false": false})
+	}
+	if out.RunOnDeploy {
+		spec.Labels[RunLabel] = "1"
+	}
 }
 
 func (t *translator) setMaxConcurrent(at Path, spec *modelv1.ServiceSpec, text string) {

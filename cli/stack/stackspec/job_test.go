@@ -39,6 +39,7 @@ func TestEachFaultOfAJobNamesItsKey(t *testing.T) {
 		{"schedule-deadline", 60, "", "want a duration"},
 		{"schedule-deadline", "-1h", "", "want a duration"},
 		{"schedule-keep", 1 << 20, "", "want a number of runs"},
+		{"run-on-deploy", "once", "", "want false or true"},
 		{"max-concurrent", -1, "", "want a number of tasks"},
 		{"max-concurrent", 2, "global-job", "only a service in mode replicated-job"},
 	} {

@@ -94,6 +94,8 @@ type Service struct {
 	NotExclusive bool
 	// Canaries is the number of slots that an update changes before its promotion. 0: all.
 	Canaries uint64
+	// RunOnDeploy reports that a deployment runs the job although it has a schedule.
+	RunOnDeploy bool
 }
 
 // Options contains what a translation needs besides the project. Every function is required.
