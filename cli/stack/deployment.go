@@ -146,15 +146,15 @@ func (d *deployment) newFiles() (actions []action) {
 		if d.have.files(f.Kind)[name] != nil {
 			continue
 		}
-		if f.Supplied {
-			f.Data = placeholder()
+		if f.Declared != "" {
+			f.Data = firstData(f)
 		}
 		object, do := "config "+name, call(d.api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
 		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
 			object, do = "secret "+name, call(d.api, controlv1.ControlClient.CreateSecret, &controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
 		}
-		if f.Supplied {
-			do = d.createSupplied(f, do)
+		if f.Declared != "" {
+			do = d.createDeclared(f, do)
 		}
 		file := &controlv1.TrialFile{Kind: f.Kind, Spec: f.Spec, Size: uint32(len(f.Data))}
 		actions = append(actions, action{step: step{"Creating " + object, do}, sign: "+", object: object,

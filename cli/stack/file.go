@@ -110,8 +110,8 @@ func (s source) checkObjects() {
 		}
 	}
 	for _, f := range s.Files {
-		if f.Supplied {
-			addFault(f.Path, filespec.Check(f.Kind, f.Spec, placeholder()))
+		if f.Declared != "" {
+			addFault(f.Path, filespec.Check(f.Kind, f.Spec, firstData(f)))
 		} else if !f.External {
 			addFault(f.Path, filespec.Check(f.Kind, f.Spec, f.Data))
 		}

@@ -256,7 +256,7 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 	case foreign && d.isUsed(f):
 		d.fault(f.Path, fmt.Errorf("team %s may use only its own %ss; change its name to %s_%s", d.have.team.GetName(), kind, d.Name, name))
 		d.dropReferences(f)
-	case f.External && have == nil && !f.Supplied:
+	case f.External && have == nil && f.Declared == "":
 		d.fault(f.Path, missingFile(kind, name))
 	case f.External || have == nil:
 	case !d.owns(have.GetSpec().GetLabels()):

@@ -42,26 +42,35 @@ func (t *translator) file(at Path, kind modelv1.FileKind, f types.FileObjectConf
 		out.Spec.Labels, out.Spec.TemplateDriver, out.Data = t.labels(f.Labels), f.TemplateDriver, t.data(at, f)
 	}
 	if own, has := f.Extensions[ownKey]; has && kind == modelv1.FileKind_FILE_KIND_SECRET {
-		out.Supplied = t.isSupplied(at.With(ownKey), own, out.External)
+		out.Declared = t.declaration(at.With(ownKey), own, out.External)
 	}
 	t.out.Files = append(t.out.Files, out)
 }
 
-// isSupplied translates x-skep of a secret. Its faults cannot be ignored, because a deployment could then replace the data of
-// the supplier.
-func (t *translator) isSupplied(at Path, extension any, external bool) bool {
+// declaration translates x-skep of a secret. Its faults cannot be ignored, because a deployment could then replace data that
+// the stack files do not have.
+func (t *translator) declaration(at Path, extension any, external bool) (found Declaration) {
 	own, _ := extension.(map[string]any)
-	value, has := own["supplied"]
-	if !has || len(own) > 1 {
-		t.fault(at, "want x-skep: {supplied: true}")
-		return false
+	for _, key := range slices.Sorted(maps.Keys(own)) {
+		switch d := Declaration(key); {
+		case d != Supplied && d != Generated:
+			t.fault(at, wantDeclaration)
+		case !choose(t, at.With(key), fmt.Sprint(own[key]), map[string]bool{"true": true, "false": false}):
+		case !external:
+			t.fault(at.With(key), "the data of such a secret does not come from the stack; replace file or environment by external: true")
+		case found != "":
+			t.fault(at, "supplied and generated cannot be used together")
+		default:
+			found = d
+		}
 	}
-	supplied := choose(t, at.With("supplied"), fmt.Sprint(value), map[string]bool{"true": true, "false": false})
-	if supplied && !external {
-		t.fault(at.With("supplied"), "the data of such a secret does not come from the stack; replace file or environment by external: true")
+	if len(own) == 0 {
+		t.fault(at, wantDeclaration)
 	}
-	return supplied && external
+	return found
 }
+
+const wantDeclaration = "want x-skep: {supplied: true} or x-skep: {generated: true}"
 
 // data returns the bytes of a secret or config, unchanged.
 func (t *translator) data(at Path, f types.FileObjectConfig) []byte {

@@ -76,9 +76,19 @@ type File struct {
 	Data []byte
 	// External reports that the object does not belong to the stack. It then has no data.
 	External bool
-	// Supplied reports that a supplier gives an external secret its data. A deployment creates the secret if it is missing.
-	Supplied bool
+	// Declared is not empty for an external secret that a deployment creates if it is missing.
+	Declared Declaration
 }
+
+// A Declaration says where the data of a declared secret comes from. Its values are keys of x-skep.
+type Declaration string
+
+const (
+	// Supplied means that a supplier replaces the first data, which is a placeholder.
+	Supplied Declaration = "supplied"
+	// Generated means that the first data is a random password.
+	Generated Declaration = "generated"
+)
 
 // A Service is a service of the stack. Its template refers to secrets and configs by name, and has no
 // networks.

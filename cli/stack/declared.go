@@ -1,0 +1,36 @@
+package stack
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/cli/stack/stackspec"
+)
+
+// firstData returns the data with which a deployment creates a declared secret. The placeholder of a supplier is random too,
+// because a known text could become the password of a service.
+func firstData(f stackspec.File) []byte {
+	if f.Declared == stackspec.Supplied {
+		return []byte("not-supplied-" + rand.Text())
+	}
+	var random [16]byte
+	_, _ = rand.Read(random[:]) // it never returns an error
+	return hex.AppendEncode(nil, random[:])
+}
+
+// createDeclared returns the step create for a declared secret. A secret that someone else has just created is as good.
+func (d *deployment) createDeclared(f stackspec.File, create func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := create(ctx)
+		if err == nil && f.Declared == stackspec.Supplied {
+			d.streams().Info("secret %s has a placeholder until its supplier replaces the data", f.Spec.GetName())
+		}
+		if errdefs.IsAlreadyExists(err) {
+			return nil
+		}
+		return err
+	}
+}
