@@ -24,10 +24,14 @@ import (
 )
 
 // CompareFile returns the stored version of a secret or config that has the data of the request.
-func (s *Server) CompareFile(_ context.Context, msg *controlv1.CompareFileRequest) (*controlv1.CompareFileResponse, error) {
+func (s *Server) CompareFile(ctx context.Context, msg *controlv1.CompareFileRequest) (*controlv1.CompareFileResponse, error) {
 	snap, ft := s.snapshot(), fileTypeOf(msg.GetKind())
 	named, err := findNamed(snap, msg.GetKind(), msg.GetRef())
 	if err != nil {
+		return nil, err
+	}
+	// A deployment then stops before its first change.
+	if _, err := snap.Try(func(tx *store.Tx) error { return checkBackupLoginRotation(ctx, tx, named, msg.GetData()) }); err != nil {
 		return nil, err
 	}
 	return &controlv1.CompareFileResponse{Version: ft.versionWithData(snap, named, msg.GetData()).GetId()}, nil
@@ -49,9 +53,13 @@ func (s *Server) DeployFile(ctx context.Context, msg *controlv1.DeployFileReques
 	}
 	a, err := s.change(ctx, msg, choose, func(tx *store.Tx, next id.ID) error {
 		named, err := findNamed(tx.Snapshot, msg.GetKind(), msg.GetRef())
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
+		}
+		if err := checkBackupLoginRotation(ctx, tx, named, data); err != nil {
+			return err
+		}
+		switch {
 		case idOf(named.GetId()) == next:
 			return markDeployed(tx, named)
 		case subtle.ConstantTimeCompare(named.GetData(), data) == 1: // another deployment has just stored the same data

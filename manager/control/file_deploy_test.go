@@ -1,6 +1,7 @@
 package control
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,8 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -197,4 +200,33 @@ func TestDeployedDataNeedsFeatureLevelSix(t *testing.T) {
 	w.raiseTo(featurelevel.Fifth)
 	_, err := w.tryDeployFile(w.snapshot().File(w.secret("key", "one")), "two")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "needs feature level 6", "")
+}
+
+func TestOnlyAnAdminDeploysTheLoginOfTheSwarmAndOnlyALogin(t *testing.T) {
+	t.Parallel()
+	w, _ := newBucketWorld(t)
+	w.mustSetBucket(swarmBucket, "swarm_s3")
+	login := func() *modelv1.File { // as an upload finds it
+		x, _ := w.snapshot().Holder(store.ClaimSecretName, "swarm_s3")
+		return w.snapshot().File(x)
+	}
+	compareAndDeploy := func(ctx context.Context, data string) []error {
+		_, compared := w.CompareFile(ctx, &controlv1.CompareFileRequest{Kind: secrets.kind, Ref: "swarm_s3", Data: []byte(data)})
+		_, deployed := w.DeployFile(ctx, &controlv1.DeployFileRequest{RequestId: newRequestID(), Kind: secrets.kind, Ref: "swarm_s3", Replaces: login().GetId(), Data: []byte(data)})
+		return []error{compared, deployed}
+	}
+	operator := rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, User: "ann", UserRole: modelv1.UserRole_USER_ROLE_OPERATOR})
+	for _, err := range slices.Concat(compareAndDeploy(operator, bucketLogin+"# theirs"), compareAndDeploy(operator, bucketLogin)) {
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "only an admin", "")
+	}
+	for _, err := range compareAndDeploy(w.Ctx(), "AWS_ACCESS_KEY_ID=id") {
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "want both", "")
+	}
+	if errs := compareAndDeploy(w.Ctx(), bucketLogin+"# next"); errs[0] != nil || errs[1] != nil || string(login().GetData()) != bucketLogin+"# next" {
+		t.Errorf("an admin got %v, want that the login has the new data", errs)
+	}
+	_, err := w.removeSecret("swarm_s3")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "in use as the login", "--backup-login")
+	_, err = w.tryServiceWith("web", withSecrets("swarm_s3"))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "no service can use it", "ctl secret create")
 }
