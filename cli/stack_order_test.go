@@ -211,7 +211,7 @@ func TestADeploymentDoesNotWaitForAScheduledJob(t *testing.T) {
 	t.Parallel()
 	s := newMigrationTest(t, modelv1.JobRunState_JOB_RUN_STATE_FAILED)
 	s.editService("migrate", func(_ *clitest.Swarm, svc *modelv1.Service) { svc.Spec.Schedule = &modelv1.Schedule{Cron: "0 3 * * *"} })
-	check(t, s.run("deploy", "shop"), 0, "Updating service shop_app\n", "because job shop_migrate has a schedule, so a deployment starts no run\n")
+	check(t, s.run("deploy", "shop"), 0, "Updating service shop_app\n", "because job shop_migrate has a schedule, so a deployment starts no run; add x-skep: {run-on-deploy: true} to it\n")
 }
 
 func TestAPortIsReleasedBeforeItIsTakenDespiteDependencies(t *testing.T) {

@@ -35,6 +35,8 @@ func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
 		cause = "the containers change"
 	case err != nil:
 		cause = "run-on-deploy is new"
+	case u.request.GetSpec().GetReplicatedJob().GetCompletions() > svc.GetSpec().GetReplicatedJob().GetCompletions(): // a run without replicas completes too
+		cause = "the job gets more replicas"
 	case servicemode.LastCompleted(svc).GetNumber() >= first:
 	case last.GetNumber() >= first && last.GetEndedAt() == 0:
 		u.goal.NoRun = false

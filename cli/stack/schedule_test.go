@@ -33,6 +33,8 @@ func TestADeploymentRunsAScheduledJobUntilARunWithItsSettingsHasCompleted(t *tes
 		"new key":                        {runs: runs{completed}, wantLabel: "2", starts: true, waits: true},
 		"new times": {label: "2", runs: runs{failed, completed}, wantLabel: "2",
 			change: func(s stackspec.Service) { s.Spec.Schedule.Cron = "@hourly" }},
+		"more replicas": {label: "1", runs: runs{completed}, wantLabel: "2", starts: true, waits: true,
+			change: func(s stackspec.Service) { s.Spec.GetReplicatedJob().Completions = 2 }},
 		"new containers": {label: "1", runs: runs{completed, running}, wantLabel: "3", starts: true, waits: true,
 			change: func(s stackspec.Service) { s.Template.Container.Tty = true }},
 	} {
