@@ -232,3 +232,60 @@ func TestAPortIsReleasedBeforeItIsTakenDespiteDependencies(t *testing.T) {
 		})
 	}
 }
+
+func TestARepeatedDeploymentReportsTheResultOfTheUpdateInProgress(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		from, to modelv1.UpdateState
+		want     int
+	}{
+		{modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_COMPLETED, 0},
+		{modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 1},
+		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, 0}, // the files were reverted
+		{modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, 1},
+	} {
+		s := newStackTest(t)
+		for _, image := range []string{"nginx:1", "nginx:2"} {
+			s.write("shop.yml", strings.Replace(shopFile, "nginx:1", image, 1))
+			s.run("deploy", "--detach", "shop")
+		}
+		setUpdate := func(state modelv1.UpdateState) {
+			s.editService("web", func(_ *clitest.Swarm, svc *modelv1.Service) { svc.Update = &modelv1.UpdateStatus{State: state} })
+		}
+		setUpdate(tt.from)
+		out, code := s.deployWatched(t.Context(), func(printed string) {
+			if strings.HasPrefix(printed, "shop_web:") {
+				setUpdate(tt.to)
+			}
+		})
+		if code != tt.want {
+			t.Errorf("from %v to %v: exit code %d, want %d:\n%s", tt.from, tt.to, code, tt.want, out)
+		}
+	}
+}
+
+func TestADeploymentFailsIfAServiceConvergesWithOtherSettings(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		change func(*modelv1.TaskTemplate)
+		want   string
+	}{
+		"image":           {func(t *modelv1.TaskTemplate) { t.Container.Image = "nginx:2" }, "has replaced the settings of the files"},
+		"config":          {func(t *modelv1.TaskTemplate) { t.Configs[0].File = clitest.ID("next") }, "other data of config shop_page"},
+		"supplied secret": {func(t *modelv1.TaskTemplate) { t.Secrets[0].File = clitest.ID("next") }, ""},
+		"forced restart":  {func(t *modelv1.TaskTemplate) { t.Force++ }, ""},
+	} {
+		s := newStackTest(t)
+		s.write("shop.yml", strings.Replace(shopFile, "{file: ./key}", "{external: true, x-skep: {supplied: true}}", 1))
+		changed := false
+		out, code := s.deployWatched(t.Context(), func(printed string) {
+			if strings.HasPrefix(printed, "shop_web:") && !changed {
+				changed = true
+				s.swarm.Edit(func(swarm *clitest.Swarm) { tt.change(swarm.Services[len(swarm.Services)-1].GetTemplate()) })
+			}
+		})
+		if (code == 0) != (tt.want == "") || !strings.Contains(out, tt.want) {
+			t.Errorf("%s: exit code %d, want the error %q:\n%s", name, code, tt.want, out)
+		}
+	}
+}

@@ -22,6 +22,9 @@ type Member struct {
 	Goal Goal
 	// Unchanged is true if the caller has not changed the service. The time that its tasks have run then counts as monitored.
 	Unchanged bool
+	// Verify gets each state of the service from Goal.Version on. If it returns an error for a state that has converged, the service
+	// has failed. It may be nil.
+	Verify func(*controlv1.ServiceView) error
 }
 
 // A Failure is a service that will not converge without a change, and the reason.
@@ -176,7 +179,13 @@ func (m *groupMember) update(state *controlv1.WatchServiceResponse, now time.Tim
 	m.report = m.view.Report()
 	m.report.Monitored = m.report.Monitored || m.needsNoMonitoring(state.GetNow())
 	_, m.stable = m.stability.update(m.report, m.view.monitor(), now)
-	if m.err = m.report.Fault; m.err != nil {
+	m.err = m.report.Fault
+	if m.Verify != nil && state.GetService().GetService().GetMeta().GetVersion() >= m.Goal.Version {
+		if err := m.Verify(state.GetService()); m.err == nil && m.stable {
+			m.err = err
+		}
+	}
+	if m.err != nil {
 		m.stable = false
 	}
 }

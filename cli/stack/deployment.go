@@ -30,7 +30,7 @@ type deployment struct {
 	have   state
 	// onlyShows reports that the command is "stack diff", which changes nothing.
 	onlyShows bool
-	// versions has the data for the secrets and configs of the stack that exist.
+	// versions has the data for the secrets and configs of the stack that exist, or that the deployment has created.
 	versions []*version
 	// deployed lists the services that are unchanged or were just changed, until the wait for them begins.
 	deployed []progress.Member
@@ -149,10 +149,7 @@ func (d *deployment) newFiles() (actions []action) {
 		if f.Declared != "" {
 			f.Data = firstData(f)
 		}
-		object, do := "config "+name, call(d.api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
-		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
-			object, do = "secret "+name, call(d.api, controlv1.ControlClient.CreateSecret, &controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
-		}
+		object, do := filespec.Noun(f.Kind)+" "+name, func(ctx context.Context) error { return d.createFile(ctx, f) }
 		if f.Declared != "" {
 			do = d.createDeclared(f, do)
 		}
@@ -161,6 +158,20 @@ func (d *deployment) newFiles() (actions []action) {
 			path: f.Path, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateFile{CreateFile: file}}})
 	}
 	return actions
+}
+
+// createFile creates a secret or config. If the files have its data, the services then get exactly this version.
+func (d *deployment) createFile(ctx context.Context, f stackspec.File) (err error) {
+	var resp interface{ GetId() []byte }
+	if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
+		resp, err = conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.CreateSecret, &controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
+	} else {
+		resp, err = conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
+	}
+	if err == nil && !f.External {
+		d.versions = append(d.versions, &version{File: f, named: &modelv1.File{Id: resp.GetId()}, id: resp.GetId()})
+	}
+	return err
 }
 
 // existingFiles updates the labels and the data of secrets and configs.

@@ -29,11 +29,13 @@ func TestADeploymentRemovesAMinimumThatTheFileLacks(t *testing.T) {
 	}
 }
 
-func TestAnUnchangedDeploymentWaitsForABlockedUpdate(t *testing.T) {
+func TestAnUnchangedDeploymentWaitsForARestartOnlyIfItIsBlocked(t *testing.T) {
 	t.Parallel()
 	for _, blocked := range []string{"", "the minimum"} {
 		old := stored(t, wanted())
 		old.Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING, Blocked: blocked}
+		old.PreviousTemplate = stored(t, wanted()).GetTemplate()
+		old.Template.Force++
 		if u, err := (&deployment{source: source{Stack: &stackspec.Stack{}}}).newUpdate(old, wanted()); err != nil || u.goal.Update != (blocked != "") {
 			t.Errorf("blocked by %q: got the goal %+v, %v", blocked, u.goal, err)
 		}

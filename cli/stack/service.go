@@ -59,7 +59,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.warn(s.Path.With("ports"), "%s", portspec.KeptWarning(u.keptLimits, "x-skep: {from: all}"))
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
-		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
+		d.await(progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
 		return action{leavesCanaries: u.leavesCanaries}, nil
 	}
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, u, plan) }}, differences: u.differences, leavesCanaries: u.leavesCanaries}
@@ -128,7 +128,7 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 		return d.updateService(ctx, u, plan)
 	}
 	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil}
-	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
+	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (d *deployment) updateService(ctx context.Context, u update, plan planner) 
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
-			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0})
+			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
 		if !conn.RetriesConflict(err, try) {
@@ -237,16 +237,12 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 			request.Template = withVolumeOptions(wasTemplate, template)
 		}
 	}
-	paused := rollout.Of(old.GetService()).Paused
-	if paused {
+	r := rollout.Of(old.GetService())
+	if r.Paused {
 		u.differences = append(u.differences, difference{"~", "update", "paused", "continued"})
 	}
-	// An earlier deployment can have begun the update. Its old tasks do not meet a dependency.
-	// An update that is blocked may never end, and one with new data can still be rolled back, so the service is not yet what the
-	// file describes.
-	status := old.GetService().GetUpdate()
-	awaited := status.GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && (d.isAwaited(spec.GetName()) || status.GetBlocked() != "" || d.isGettingVersions(old))
-	u.goal.Update = paused || awaited || u.hasPassword || revises
+	u.goal.Update = r.Paused || d.isUnfinished(old) || u.hasPassword || revises
+	u.goal.Rollback = r.Kind == rollout.Rollback && !u.hasPassword && !revises // it leads to the settings of the files
 	u.addCanaries(old, s.Canaries, revises, d.undoes(old, template))
 	u.goal.NoRun = spec.GetSchedule() != nil
 	if s.RunOnDeploy {
