@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/agent/containerd/containerinit"
 	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -49,6 +50,8 @@ func wantsCheckHelper(s exec.Spec, defaults defaultSet, check *modelv1.HealthChe
 		return false
 	case s.OneOff.GetInteractive(): // the container ends when its first process is the only one
 		return false
+	case addsHostCapability(tmpl.GetContainer()):
+		return false
 	}
 	isBelow := func(limit, least int64) bool { return limit > 0 && limit < least }
 	fewProcesses := func(u *modelv1.Ulimit) bool {
@@ -56,6 +59,16 @@ func wantsCheckHelper(s exec.Spec, defaults defaultSet, check *modelv1.HealthChe
 	}
 	return !isBelow(tmpl.GetLimits().GetMemoryBytes(), helperMinMemory) && !isBelow(tmpl.GetLimits().GetPids(), helperMinProcesses) &&
 		!slices.ContainsFunc(tmpl.GetContainer().GetUlimits(), fewProcesses)
+}
+
+// addsHostCapability reports whether a container has a capability that does not go together with a helper. With SYS_ADMIN, the
+// program can move to new namespaces and cgroups, where runc follows it and a helper does not. Both capabilities can also use
+// the mount of the helper to reach the file system of the host that has this program.
+func addsHostCapability(c *modelv1.ContainerSpec) bool {
+	added, _ := capNames(c.GetCapAdd()) // an unknown name prevents the container
+	return slices.ContainsFunc(added, func(name string) bool {
+		return name == "CAP_SYS_ADMIN" || name == "CAP_DAC_READ_SEARCH" || name == containerspec.AllCapabilities
+	})
 }
 
 // withCheckHelper mounts the program of the helper, if the container gets one. It must follow the mounts of the service.
@@ -96,6 +109,8 @@ type checkHelper struct {
 	lines chan string
 	// spent is why the helper cannot take another request; nil if it can.
 	spent error
+	// last is the latest request; nil before the first one.
+	last *checkRun
 }
 
 // StartCheckHelper starts the helper through runc.
@@ -193,8 +208,12 @@ func (h *checkHelper) runs() bool {
 
 // Close kills the helper without containerd, and then deletes containerd's record of it.
 func (h *checkHelper) Close() {
-	if h.runs() {
-		_ = h.kill(h.pid()) // if this fails, the next check repeats it
+	switch {
+	case !h.runs():
+	case h.last == nil || h.last.exited: // what a finished command has left in the background continues
+		_ = h.handle.Signal(syscall.SIGKILL) // if this fails, the next check repeats it
+	default:
+		_ = h.kill(h.pid()) // as above
 	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(h.ctx), helperEndTimeout)
 	defer stop()

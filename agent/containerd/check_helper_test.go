@@ -33,6 +33,8 @@ func TestTheHelperForChecks(t *testing.T) {
 		"a search for processes does not find it":             (*testHost).helperIsNotFound,
 		"a timeout keeps the output and earlier processes":    (*testHost).helperTimesOut,
 		"a child with the output does not delay the result":   (*testHost).helperIgnoresChildren,
+		"process 1 does not get the orphans of checks":        (*testHost).helperReapsOrphans,
+		"many checks leave no descriptor or thread behind":    (*testHost).helperDoesNotLeak,
 		"a signal to it gives no result":                      (*testHost).helperIsSignalled,
 		"it does not keep its container from ending":          (*testHost).helperLetsContainerEnd,
 		"the next agent ends it with its command":             (*testHost).helperIsReplaced,
@@ -146,7 +148,7 @@ func (th *testHost) helperActsAsRunc() {
 		c := tmpl.Container
 		c.User, c.Groups, c.Dir, c.OomScoreAdj = "app", []string{"more"}, "/tmp", 300
 		c.Ulimits = []*modelv1.Ulimit{{Name: "nofile", Soft: 200, Hard: 900}}
-		c.Env = []string{"GODEBUG=inittrace=1", "GOGC=50", "SKEP_LAUNCH_A=1"}
+		c.Env = []string{"GODEBUG=inittrace=1", "GOGC=50", "SKEP_LAUNCH_A=1", "EMPTY=", "HOSTNAME"}
 		spec := th.specWithPassword(tmpl, "s3cret", secretVariable)
 		change(&spec)
 		container, h := th.startHelped(spec)
@@ -217,6 +219,8 @@ func (th *testHost) helperTimesOut() {
 	spec := th.spec(checked(shell(neverReaps)))
 	_, h := th.startHelped(spec)
 	th.check(h, script("sleep 1000 >/dev/null 2>&1 &").Args...)
+	h.Close()
+	h = th.helperOf(spec)
 	ctx, stop := context.WithCancel(th.ctx)
 	defer stop()
 	output, err := th.interrupt(ctx, h, "busybox setsid sleep 1001 & (sleep 1002 &); echo $$; exec sleep 1003", stop)
@@ -237,15 +241,65 @@ func (th *testHost) helperTimesOut() {
 func (th *testHost) helperIgnoresChildren() {
 	spec := th.spec(checked(shell(neverReaps)))
 	_, h := th.startHelped(spec)
-	defer h.Close()
 	if got := th.check(h, script("(while kill -0 $$ 2>/dev/null; do :; done; echo late; exec sleep 1000) & exit 4").Args...); got != "4 late\n" {
 		th.t.Errorf("got %q, want the exit of the command and the output of its child", got)
 	}
+	h.Close()
+	h = th.helperOf(spec)
+	defer h.Close()
 	ctx, stop := context.WithCancel(th.ctx)
 	defer stop()
 	const chatty = "(while kill -0 $$ 2>/dev/null; do :; done; while sleep 1 && echo more; do :; done) & exit 0"
 	if _, err := th.interrupt(ctx, h, chatty, stop); err != nil {
 		th.t.Errorf("got %v, want the exit of a command whose child never stops writing", err)
+	}
+}
+
+// PostgreSQL as process 1 restarts all its connections if it reaps a killed process. Other programs never reap one.
+func (th *testHost) helperReapsOrphans() {
+	spec := th.spec(checked(shell(neverReaps)))
+	c, h := th.startHelped(spec)
+	wantNoOrphan := func(after string) {
+		if _, found := th.exec(c, script(`grep -s '^[0-9]* (.*) . 1 ' /proc/[0-9]*/stat`)); found != "" {
+			th.t.Fatalf("after %s, process 1 has the children\n%s\nwant none", after, found)
+		}
+	}
+	const slow = "sleep 1001 | cat & (sleep 1002 &); echo started; wait"
+	ctx, stop := context.WithCancel(th.ctx)
+	defer stop()
+	_, _ = th.interrupt(ctx, h, slow, stop)
+	wantNoOrphan("a timeout")
+
+	th.check(h, script("(while kill -0 $$; do :; done; exit 2) >/dev/null 2>&1 &").Args...) // as the ssl_client of busybox's wget
+	wantNoOrphan("a command that ends before its child")
+
+	var next exec.CheckHelper
+	_, _ = th.interrupt(th.ctx, h, slow, func() { next = th.helperOf(spec) })
+	h.Close()
+	next.Close()
+	wantNoOrphan("the start of the next agent")
+}
+
+func (th *testHost) helperDoesNotLeak() {
+	tmpl := checked(shell(neverReaps))
+	tmpl.Limits = &modelv1.Limits{MemoryBytes: 64 << 20, Pids: 100}
+	spec := th.spec(tmpl)
+	_, h := th.startHelped(spec)
+	defer h.Close()
+	if got := th.check(h, script("busybox head -c 200000000 /dev/zero; exit 3").Args...); !strings.HasPrefix(got, "3 ") {
+		th.t.Errorf("got %.20q, want the exit of a command whose output is larger than the container's memory", got)
+	}
+	count := func(dir string) int {
+		entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/%s", th.pidsOf(spec, containerinit.HelperPath)[0], dir))
+		th.must(err)
+		return len(entries)
+	}
+	most := count("fd") + 1 // the helper closes the output after its last answer
+	for range 200 {
+		th.check(h, "true")
+	}
+	if files, threads := count("fd"), count("task"); files > most || threads > 10 {
+		th.t.Errorf("the helper has %d descriptors and %d threads, want at most %d and 10", files, threads, most)
 	}
 }
 

@@ -31,6 +31,7 @@ func (h *checkHelper) Run(ctx context.Context, args []string, output io.Writer) 
 		return exec.Exit{}, err
 	}
 	run := &checkRun{id: rand.Text(), output: output}
+	h.last = run
 	err = h.request(ctx, run, args)
 	leave()
 	if err != nil {
@@ -74,11 +75,10 @@ func (h *checkHelper) request(ctx context.Context, run *checkRun, args []string)
 }
 
 // finish kills a command that still runs, and reads the remaining answers. The helper continues: it has the output so far, and
-// it reaps the command, which would otherwise remain as a zombie. What earlier commands have left in the background is in other
-// sessions, and continues too.
+// it reaps the killed processes. What earlier commands have left in the background is not below this helper, and continues too.
 func (h *checkHelper) finish(ctx context.Context, run *checkRun) error {
 	if !run.exited && h.runs() {
-		if err := killChildren(int(h.task.Pid()), h.pid()); err != nil {
+		if _, err := killChildren(int(h.task.Pid()), h.pid()); err != nil {
 			return err
 		}
 	}
@@ -139,6 +139,8 @@ func (r *checkRun) apply(line string) error {
 		r.exited, r.exit = true, exec.Exit{Code: int32(code), At: time.Now()}
 	case a.Event == containerinit.Done && r.exited:
 		r.done = true
+	case a.Event == containerinit.Leaving && r.exited:
+		return errors.New("the previous check has left a process running")
 	default:
 		return errBadAnswer
 	}

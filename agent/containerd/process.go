@@ -325,7 +325,7 @@ func (p *process) openFormerPipes(id string) (remove func()) {
 // kill kills a process of the container with its descendants.
 func (p *process) kill(pid int) error {
 	if p.isHelper {
-		if err := killChildren(int(p.task.Pid()), pid); err != nil {
+		if err := endChildren(int(p.task.Pid()), pid); err != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/skep-project/skep/agent/detached"
 )
@@ -41,21 +42,36 @@ func killTree(init, root int) error {
 	}
 }
 
-// killChildren calls killTree for each child of a process, and leaves the process itself running.
-func killChildren(init, parent int) error {
+// killChildren calls killTree for each child of a process, and leaves the process itself running. It reports whether there
+// was a child, which can be a zombie.
+func killChildren(init, parent int) (found bool, err error) {
 	processes, err := readProcesses()
 	if err != nil {
-		return err
+		return false, err
 	}
 	for pid, p := range processes {
 		if p.parent != parent {
 			continue
 		}
+		found = true
 		if err := killTree(init, pid); err != nil {
+			return true, err
+		}
+	}
+	return found, nil
+}
+
+// reapTimeout limits the wait for a process to reap its killed children. A stopped or frozen process never does.
+const reapTimeout = time.Second
+
+// endChildren kills the children of a process and waits until that process has reaped them, so that its own end does not
+// pass them to the container's first process.
+func endChildren(init, parent int) error {
+	for deadline := time.Now().Add(reapTimeout); ; time.Sleep(reapTimeout / 50) {
+		if found, err := killChildren(init, parent); err != nil || !found || time.Now().After(deadline) {
 			return err
 		}
 	}
-	return nil
 }
 
 // killIn kills a process if it belongs to the pid namespace.

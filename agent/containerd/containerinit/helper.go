@@ -14,13 +14,18 @@ import (
 // command inherits the container's user, limits, cgroup and security profiles. The helper refuses a command that it cannot start
 // as runc would. The agent then asks runc, so the errors of a start are always those of runc.
 //
+// The helper adopts and reaps the orphans of its commands. Otherwise process 1 of the container would get them: most programs
+// leave them as zombies, and PostgreSQL takes a killed one for a crash of its own. If an orphan keeps running, the helper exits and
+// leaves the orphan to process 1. So all children of a helper belong to its current command.
+//
 // The helper exits at SIGTERM as any program does, because some init systems wait for the end of all processes.
 
 // HelperPath is the path of the helper in containers, and its whole command line. A health check that searches the list of
 // processes must not find the helper, so the path contains no word such as "check" or "launch", and the command is in the requests.
 const HelperPath = "/.skep-hc"
 
-// OutputTimeout limits the wait for more output after a command has exited. Its children can keep the output open.
+// OutputTimeout limits the wait for more output after a command has exited. Its children can keep the output open. It also
+// limits the wait for the end of these children.
 const OutputTimeout = 2 * time.Second
 
 // HelperSettings returns the command line and the variables of a helper whose commands get the variables env.
@@ -43,6 +48,10 @@ func serveChecks() int {
 	if _, _, errno := syscall.RawSyscall(syscall.SYS_PRCTL, syscall.PR_SET_DUMPABLE, 0, 0); errno != 0 {
 		return fail(1, "protect the helper: "+errno.Error())
 	}
+	const setChildSubreaper = 36 // PR_SET_CHILD_SUBREAPER
+	if _, _, errno := syscall.RawSyscall(syscall.SYS_PRCTL, setChildSubreaper, 1, 0); errno != 0 {
+		return fail(1, "adopt the orphans of checks: "+errno.Error())
+	}
 	h := helper{env: unwrapVariables(os.Environ()), users: versionOf(usersFile)}
 	for input := bufio.NewReader(os.Stdin); ; {
 		text, err := input.ReadString('\n')
@@ -53,16 +62,19 @@ func serveChecks() int {
 		if !ok {
 			return fail(1, "this program runs health checks for Skep, and its input is not a request")
 		}
-		h.serve(r)
+		if !h.serve(r) {
+			return 0
+		}
 	}
 }
 
-// serve runs the command of a request to its end. The agent enforces the time limit.
-func (h helper) serve(r Request) {
+// serve runs the command of a request to its end, and reports whether the helper can take another one. The agent enforces the
+// time limit.
+func (h helper) serve(r Request) bool {
 	pid, output, err := h.start(r)
 	if err != nil {
 		r.answer(Refused, err.Error())
-		return
+		return true
 	}
 	defer output.Close()
 	r.answer(Started, "")
@@ -74,9 +86,32 @@ func (h helper) serve(r Request) {
 	}()
 	r.answer(Exited, strconv.Itoa(wait(pid)))
 	exited.Store(true)
-	_ = output.SetReadDeadline(time.Now().Add(OutputTimeout)) // a pipe supports it
+	deadline := time.Now().Add(OutputTimeout)
+	_ = output.SetReadDeadline(deadline) // a pipe supports it
+	alone := reapOrphans(deadline)
 	<-copied
+	if !alone && !reapOrphans(deadline) { // the output can have continued
+		r.answer(Leaving, "")
+		return false
+	}
 	r.answer(Done, "")
+	return true
+}
+
+// reapOrphans reaps children until none is left or the deadline has passed. It reports whether none is left.
+func reapOrphans(deadline time.Time) bool {
+	for pause := time.Millisecond; ; {
+		switch pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil); {
+		case errors.Is(err, syscall.ECHILD):
+			return true
+		case pid > 0:
+		case time.Now().After(deadline):
+			return false
+		default:
+			time.Sleep(pause)
+			pause = min(2*pause, 100*time.Millisecond)
+		}
+	}
 }
 
 // copyOutput answers with the beginning of the output. It reads the rest too, so that the command can continue to write.

@@ -32,13 +32,13 @@ func parseRequest(text string) (r Request, ok bool) {
 }
 
 // An Event is the kind of an [Answer]. A request gets either Refused alone, or Started, then Exited and any number of Output,
-// and last Done.
+// and last Done or Leaving.
 type Event string
 
 const (
 	// Refused means that the command has not run. The text is the reason.
 	Refused Event = "refused"
-	// Started means that the command runs, as the only child of the helper and in a session of its own.
+	// Started means that the command runs in a session of its own. Any other child of the helper is an orphan of that command.
 	Started Event = "started"
 	// Output has a part of the command's standard output and standard error as its text.
 	Output Event = "output"
@@ -46,6 +46,8 @@ const (
 	Exited Event = "exited"
 	// Done means that the output has ended, and that the helper reads the next request.
 	Done Event = "done"
+	// Leaving means that the output has ended, and that the helper exits, because the command has left a process running.
+	Leaving Event = "leaving"
 )
 
 // An Answer tells what has happened to the command of a request.

@@ -6,7 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -33,7 +35,7 @@ func asHelper(t *testing.T, env ...string) (ask func(Request) []Answer) {
 			if !ok || a.ID != r.ID {
 				t.Fatalf("got the line %q, want an answer to %q", lines.Text(), r.ID)
 			}
-			if all = append(all, a); a.Event == Done || a.Event == Refused {
+			if all = append(all, a); a.Event == Done || a.Event == Refused || a.Event == Leaving {
 				return all
 			}
 		}
@@ -66,6 +68,26 @@ func TestTheHelperAnswersEachRequestWithItsExitAndOutput(t *testing.T) {
 		if all[0].Event != Started || textOf(all, Exited) != tt.code || textOf(all, Output) != tt.output {
 			t.Errorf("%s: got %q, want code %s and %q", tt.script, all, tt.code, tt.output)
 		}
+	}
+}
+
+func TestTheHelperReapsOrphansAndLeavesIfOneKeepsRunning(t *testing.T) {
+	t.Parallel()
+	ask := asHelper(t)
+	run := func(script string) (orphan int, last Event) {
+		all := ask(Request{Dir: "/", Args: []string{"sh", "-c", script + " >/dev/null 2>&1 & echo $!; exit 3"}})
+		orphan, err := strconv.Atoi(strings.TrimSpace(textOf(all, Output)))
+		if err != nil || textOf(all, Exited) != "3" {
+			t.Fatalf("%s: got %q, want a pid and the code of the command itself", script, all)
+		}
+		return orphan, all[len(all)-1].Event
+	}
+	if orphan, last := run("(while kill -0 $$; do :; done; exit 2)"); last != Done || syscall.Kill(orphan, 0) == nil {
+		t.Errorf("got %q, want %q when the orphan is gone", last, Done)
+	}
+	orphan, last := run("sleep 1000")
+	if err := syscall.Kill(orphan, syscall.SIGKILL); last != Leaving || err != nil {
+		t.Errorf("got %q, %v; want %q while the orphan runs", last, err, Leaving)
 	}
 }
 
@@ -102,7 +124,7 @@ func TestTheHelperExitsAtOtherInput(t *testing.T) {
 func TestTheLinesOfTheHelperNeverChange(t *testing.T) {
 	t.Parallel()
 	got := Request{ID: "7", Dir: "/", Args: []string{"sh", "a\nb"}}.Line()
-	for _, event := range []Event{Refused, Started, Output, Exited, Done} {
+	for _, event := range []Event{Refused, Started, Output, Exited, Done, Leaving} {
 		got += Answer{ID: "7", Event: event, Text: "0"}.line()
 	}
 	const want = `"7" "/" "sh" "a\nb"
@@ -111,6 +133,7 @@ func TestTheLinesOfTheHelperNeverChange(t *testing.T) {
 "7" "output" "0"
 "7" "exited" "0"
 "7" "done" "0"
+"7" "leaving" "0"
 `
 	if got != want || HelperPath != "/.skep-hc" {
 		t.Errorf("the helper %s has the lines\n%s, want\n%s", HelperPath, got, want)
