@@ -1,6 +1,6 @@
 #!/bin/bash
 # package.sh N tests the life cycle of the Debian package on the new machine N: install,
-# swarm, limits, NFS, journal, a stopped shim, secret variables, probes, the helper of health checks, one-off jobs, exclusive services, user namespaces, teams, snapshots, restart, reboot, upgrade, remove, purge. It prints "ok" or "NOT OK" for
+# swarm, limits, NFS, journal, a stopped shim, secret variables, probes, one-off jobs, exclusive services, user namespaces, teams, snapshots, restart, reboot, upgrade, remove, purge. It prints "ok" or "NOT OK" for
 # each check, and exits with the number of failed checks (at most 99).
 # "machine.sh net up" must have run.
 cd "$(dirname "$(realpath "$0")")"; n=${1:-3}
@@ -49,7 +49,6 @@ must 'its program has the value, and is confined' 'ctl exec probed.1 cat /proc/1
 must 'a one-off command gets input and the value, and returns its code' 'v=$(echo "echo \$PW; exit 7" | ctl service run -i probed sh); v="$v $?"; echo "$v"; [ "$v" = "hunter2 7" ]'
 must 'that service and its secret are removed' 'ctl service rm probed && ctl secret rm pw'
 until_vm 'its program has ended' '! pgrep -fx "httpd -f -p 8080 -h /etc"'
-. ./health-helper.sh
 . ./exclusive.sh
 . ./user-namespaces.sh
 . ./teams.sh

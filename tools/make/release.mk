@@ -11,7 +11,7 @@ deb-lint: deb ## check the newest package with lintian
 
 # DEBIAN lists the releases that "make vm-test" boots. Each part is a script in integration/vm, and starts its own new machines.
 DEBIAN   ?= bookworm trixie
-VM_PARTS := package one-file programs network csi-nfs
+VM_PARTS := package one-file programs network health csi-nfs
 
 vm-test: as-root ## the Debian package and the self-contained binary on virtual machines of each release in DEBIAN, and on three other systems; vm-test-NAME runs one part (as root; not part of CI)
 	@$(MAKE) --keep-going $(addprefix vm-test-,$(VM_PARTS) hardened old-kernel arm64)
