@@ -3,9 +3,13 @@ package logs
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 )
 
 // criLine is the format of a line as log shippers read it: the time, the stream, the tag and the text, with one
@@ -52,5 +56,21 @@ func TestLogShippersCanReadTheLog(t *testing.T) {
 	}
 	if want := long + "failed\n"; text["stderr"] != want {
 		t.Errorf("standard error has %d bytes, want %d", len(text["stderr"]), len(want))
+	}
+}
+
+func TestTheExpressionInTheManualSplitsTheNameOfALog(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/how-to/logs.md")
+	text := regexp.MustCompile(`(?m)^\^/var/log/skep/.*$`).Find(page)
+	if text == nil {
+		t.Fatalf("the page has no expression for the path of a log: %v", err)
+	}
+	expression, node, task := regexp.MustCompile(string(text)), id.New(), id.New()
+	for slot, want := range map[uint64]string{12: "12", 0: node.String()} {
+		path := "/var/log/skep/" + fileName(placeholder.Task{ServiceName: "shop_web-2", Slot: slot, Node: node, ID: task}.Name())
+		if got, want := expression.FindStringSubmatch(path), []string{path, "shop_web-2", want, task.String()}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

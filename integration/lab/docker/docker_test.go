@@ -100,7 +100,7 @@ func objects(s stage) {
 func services(s stage) {
 	s.docker(`service create --name web --replicas 2 --update-parallelism 2 --update-monitor 500ms --rollback-parallelism 2 --rollback-monitor 500ms --network front --secret key --config source=page,target=/page `+
 		`--mount type=volume,source=data,target=/data --publish published=8080,target=80,mode=host --env FROM=service --stop-grace-period 1s `+
-		`--label traefik.enable=true --label traefik.http.services.web.loadbalancer.server.port=80 `+
+		`--label traefik.enable=true --label traefik.http.services.web.loadbalancer.server.port=80 --label prometheus.port=80 `+
 		`alpine sh -c 'cat /run/secrets/key /page; echo; exec sleep 1d'`, "verify: Service", "converged")
 	s.Until("m1", s.client()+"service logs web", "honeypage1")
 	s.docker("service ls", "web", "replicated", "2/2", "alpine:latest")
@@ -167,6 +167,9 @@ func discovery(s stage) {
 	s.Subtest("Prometheus", func(t *testing.T) {
 		s, find := s.In(t), clientProgram(s.In(t), "prometheus")+" "+discoverySocket
 		s.Must("m1", find+" tasks", address+":8080 ", node+":8080 ", "__meta_dockerswarm_service_name=web")
+		// The example in docs/reference/metrics.md selects tasks by these labels.
+		s.Must("m1", find+" tasks | grep ^"+address+":", "__meta_dockerswarm_task_desired_state=running", "__meta_dockerswarm_network_name=front",
+			"__meta_dockerswarm_service_label_prometheus_port=80")
 		s.Must("m1", find+" services", "__meta_dockerswarm_service_name=web")
 		s.Must("m1", find+" nodes", "__meta_dockerswarm_node_hostname=w1")
 	})
