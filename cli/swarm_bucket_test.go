@@ -3,11 +3,17 @@ package cli_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/backup/s3/s3test"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -19,11 +25,15 @@ func TestFlagsForABucketThatWouldUploadNothingAreRefused(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]string{
 		"--backup-repository s3:host --backup-login s3":        "want s3:HOST/BUCKET",
-		"--backup-repository s3:host/swarm":                    "add --backup-login",
+		"--backup-repository s3:host/swarm":                    "add --backup-login-file",
 		"--backup-login s3":                                    "add --backup-repository",
 		"--backup-repository s3:host/swarm --backup-login s3":  "add --backup-every",
 		"--backup-repository off --backup-login s3":            "cannot be used with",
 		"--backup-repository s3:a:pw@host/b --backup-login s3": "put the credentials into the login",
+		"--backup-login s3 --backup-login-file f":              "cannot be used with",
+		"--backup-every off --backup-login-file f":             "cannot be used with",
+		"--backup-login-file=":                                 "want a FILE",
+		"--backup-login-file -":                                "want both AWS_ACCESS_KEY_ID",
 	} {
 		check(t, clitest.Run(t, clitest.ThreeManagers(), strings.Fields("swarm update "+flags)...), 2, "", want)
 	}
@@ -48,6 +58,54 @@ func TestAnUpdateThatNamesABucketReportsTheResultOfTheUpload(t *testing.T) {
 			t.Error("the uploads are still paused")
 		}
 		check(t, clitest.Run(t, s, "info"), 0, "  Repository: s3:host/swarm\n  Login: s3\n")
+	}
+}
+
+func TestALoginFileReplacesTheCredentialsOnlyAfterAnUpload(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 6}
+	s.Upload = func(login string) string {
+		if !strings.Contains(login, "good") {
+			return "dev01: upload: 403"
+		}
+		return ""
+	}
+	const prefix = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY="
+	for _, step := range []struct {
+		key, flags string
+		isDenied   bool
+		code       int
+		says, kept string
+	}{
+		{key: "good", isDenied: true, code: 1, says: "only admins"},
+		{key: "typo", code: 1, says: "the settings are stored, but", kept: "typo"},
+		{key: "good", flags: "--address-add 192.0.2.10", says: "has uploaded", kept: "good"},
+		{key: "good", says: "has uploaded", kept: "good"},
+		{key: "good2", isDenied: true, code: 1, says: "only admins", kept: "good"},
+		{key: "typo", flags: "--backup-every 2h", code: 1, says: "keeps its previous credentials", kept: "good"},
+		{key: "good2", says: "has uploaded", kept: "good2"},
+	} {
+		if step.isDenied {
+			s.Fail = map[string][]error{"UpdateCluster": {rpc.Errorf(errdefs.ErrFailedPrecondition, "only admins")}}
+		}
+		line := "swarm update --backup-every 1h --backup-recipient " + bucketRecipient + " --backup-repository s3:host/swarm --backup-login-file - " + step.flags
+		files := slices.Clone(s.Files)
+		r := clitest.RunIn(t, t.Context(), s, iostreams.Streams{In: strings.NewReader(prefix + step.key)}, strings.Fields(line)...)
+		var secrets string
+		for _, f := range s.Files {
+			secrets += f.GetSpec().GetName() + " " + strings.TrimPrefix(string(f.GetData()), prefix)
+		}
+		b := s.Cluster.GetCluster().GetSpec().GetBackup()
+		if r.Code != step.code || !strings.Contains(r.Err, step.says) || secrets != strings.TrimSpace(b.GetLogin()+" "+step.kept) {
+			t.Fatalf("%+v: got %+v, the secrets %q and the schedule %v", step, r, secrets, b)
+		}
+		if step.kept != "" && (b.GetLogin() != backupspec.SwarmLogin || b.GetEvery() != int64(time.Hour)) {
+			t.Fatalf("%+v: the schedule is %v", step, b)
+		}
+		if len(files) > 0 && string(files[0].GetData()) == prefix+step.kept && files[0] != s.Files[0] {
+			t.Fatalf("%+v: the secret was created again", step)
+		}
 	}
 }
 

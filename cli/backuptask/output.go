@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/lazy"
 )
 
@@ -17,7 +18,7 @@ const (
 	maxLine = 64 << 20
 	// maxErrors is the number of error lines that a call keeps: the first ones and the last. maxError cuts each, in characters.
 	maxErrors = 50
-	maxError  = 2 * maxLogin
+	maxError  = 2 * backupspec.MaxLogin
 	// maxOutage is the time for which restic may repeat a request. Then the call fails. restic gives up a request after 15 minutes, but
 	// it would continue with the next file, so a restore from a dead store could take days.
 	maxOutage = 10 * time.Minute

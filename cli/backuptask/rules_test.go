@@ -139,7 +139,7 @@ func FuzzLogin(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		l, _ := parseLogin(text, "s3:")
 		for name := range l {
-			if !slices.Contains(loginVariables, name) || strings.ContainsAny(l.value(name), "\x00\n") || !l.has("AWS_SECRET_ACCESS_KEY") {
+			if !slices.Contains(backupspec.LoginVariables, name) || strings.ContainsAny(l.value(name), "\x00\n") || !l.has("AWS_SECRET_ACCESS_KEY") {
 				t.Errorf("%q is accepted with %s", text, name)
 			}
 		}

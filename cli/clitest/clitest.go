@@ -42,6 +42,8 @@ type Swarm struct {
 
 	// DryRun answers TryChanges. Nil accepts all changes.
 	DryRun func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error)
+	// Upload returns the failure of the backup that follows an update of the swarm, or "". It gets the data of the login. Nil saves no backup.
+	Upload func(login string) string
 	// UnsavedKeys returns the managers that have not saved the unlock key. Nil means none.
 	UnsavedKeys func() []*controlv1.UnsavedUnlockKey
 

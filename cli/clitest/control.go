@@ -86,6 +86,13 @@ func (s *Swarm) UpdateCluster(_ context.Context, q *controlv1.UpdateClusterReque
 		return nil, err
 	}
 	s.Cluster.Cluster.Spec, s.Cluster.Cluster.FloatingAddresses = q.GetSpec(), addresses
+	if s.Upload != nil {
+		login, _ := s.findFile(modelv1.FileKind_FILE_KIND_SECRET, q.GetSpec().GetBackup().GetLogin())
+		b := &modelv1.BackupStatus{SavedBy: "dev01", Failure: s.Upload(string(login.GetData()))}
+		if s.Cluster.Cluster.Backups = b; b.GetFailure() != "" {
+			b.Failures = 1
+		}
+	}
 	return &controlv1.UpdateClusterResponse{Cluster: s.Cluster.GetCluster()}, nil
 }
 

@@ -90,14 +90,9 @@ func withBucket(s *iostreams.Streams, act func(context.Context, *cli.Context, *s
 		if err != nil {
 			return iostreams.UsageError("--repository: %v", err)
 		}
-		text, err := s.ReadText(c.String("login-file"), backupspec.MaxLogin)
+		_, login, err := readLogin(s, c, "login-file")
 		if err != nil {
 			return err
-		}
-		defer clear(text)
-		login, err := backupspec.ParseS3Login(text)
-		if err != nil {
-			return iostreams.UsageError("--login-file %s: %v", c.String("login-file"), err)
 		}
 		limit := c.Duration("timeout")
 		if limit <= 0 {

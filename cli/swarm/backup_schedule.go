@@ -3,6 +3,7 @@ package swarm
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -23,6 +24,7 @@ func backupFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "backup-recipient", Usage: "encrypt scheduled backups for the age `KEY` (age1…); replaces the previous keys"},
 		&cli.StringFlag{Name: "backup-repository", Usage: "upload scheduled backups to `LOCATION`, a bucket that nothing else uses: s3:HOST/BUCKET (off: no uploads)"},
 		&cli.StringFlag{Name: "backup-login", Usage: "the `SECRET` with the credentials of that bucket, as lines NAME=VALUE; also resumes the uploads after a restore"},
+		&cli.StringFlag{Name: "backup-login-file", TakesFile: true, Usage: "like --backup-login, but store the credentials in `FILE` as the secret " + backupspec.SwarmLogin},
 	}
 }
 
@@ -54,7 +56,17 @@ func setBackups(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err erro
 	return true, setBucket(c, spec.GetBackup())
 }
 
-func setsBucket(c *cli.Context) bool { return c.IsSet("backup-repository") || c.IsSet("backup-login") }
+func setsBucket(c *cli.Context) bool { return c.IsSet("backup-repository") || loginFlag(c) != "" }
+
+// loginFlag returns the flag that gives the credentials of the bucket, or "".
+func loginFlag(c *cli.Context) string {
+	for _, flag := range []string{"backup-login", "backup-login-file"} {
+		if c.IsSet(flag) {
+			return "--" + flag
+		}
+	}
+	return ""
+}
 
 // setBucket parses the flags for the bucket into schedule.
 func setBucket(c *cli.Context, schedule *modelv1.BackupSchedule) error {
@@ -62,12 +74,19 @@ func setBucket(c *cli.Context, schedule *modelv1.BackupSchedule) error {
 		return nil
 	}
 	schedule.UploadsPaused = false
-	if c.IsSet("backup-login") {
+	switch hasFile := c.IsSet("backup-login-file"); {
+	case hasFile && c.IsSet("backup-login"):
+		return iostreams.UsageError("--backup-login cannot be used with --backup-login-file")
+	case hasFile && c.String("backup-every") == "off":
+		return iostreams.UsageError("--backup-login-file cannot be used with --backup-every off, because an upload checks the credentials")
+	case hasFile:
+		schedule.Login = backupspec.SwarmLogin
+	case c.IsSet("backup-login"):
 		schedule.Login = c.String("backup-login")
 	}
 	switch location := c.String("backup-repository"); {
-	case location == "off" && c.IsSet("backup-login"):
-		return iostreams.UsageError("--backup-login cannot be used with --backup-repository off")
+	case location == "off" && loginFlag(c) != "":
+		return iostreams.UsageError("%s cannot be used with --backup-repository off", loginFlag(c))
 	case location == "off":
 		schedule.Repository, schedule.Login = "", ""
 	case c.IsSet("backup-repository"):
@@ -84,9 +103,9 @@ func checkBucket(c *cli.Context, b *modelv1.BackupSchedule) error {
 	switch {
 	case !setsBucket(c) || c.String("backup-repository") == "off":
 	case b.GetRepository() == "":
-		return iostreams.WithHint(iostreams.UsageError("--backup-login: the swarm has no bucket for its backups"), "add --backup-repository s3:HOST/BUCKET")
+		return iostreams.WithHint(iostreams.UsageError("%s: the swarm has no bucket for its backups", loginFlag(c)), "add --backup-repository s3:HOST/BUCKET")
 	case b.GetLogin() == "":
-		return iostreams.WithHint(iostreams.UsageError("--backup-repository: the managers need credentials for the bucket"), "store them in a secret, and add --backup-login SECRET")
+		return iostreams.WithHint(iostreams.UsageError("--backup-repository: the managers need credentials for the bucket"), "add --backup-login-file FILE")
 	case b.GetEvery() == 0 && !c.IsSet("backup-every"):
 		return iostreams.WithHint(iostreams.UsageError("the swarm has no schedule, so it would upload no backup"), "add --backup-every 1h")
 	}
@@ -95,7 +114,7 @@ func checkBucket(c *cli.Context, b *modelv1.BackupSchedule) error {
 
 // reportBackup follows an update of the settings. If the update names a bucket, reportBackup waits for the result of the backup
 // that has become due.
-func reportBackup(ctx context.Context, c *cli.Context, api *conn.Conn, before, now *modelv1.Cluster) error {
+func reportBackup(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFile, before, now *modelv1.Cluster) error {
 	schedule, dueAt := now.GetSpec().GetBackup(), now.GetBackups().GetScheduledAt()
 	if schedule.GetEvery() == 0 {
 		return nil
@@ -106,25 +125,46 @@ func reportBackup(ctx context.Context, c *cli.Context, api *conn.Conn, before, n
 		}
 		return nil
 	}
+	if login != nil {
+		return login.settle(ctx, api, before, now)
+	}
+	status, err := awaitUpload(ctx, api, now)
+	return reportUpload(api, schedule, status, err)
+}
+
+var errBackupFailed = errors.New("the backup has failed")
+
+// awaitUpload waits for the result of the backup that the schedule of now has made due.
+func awaitUpload(ctx context.Context, api *conn.Conn, now *modelv1.Cluster) (*modelv1.BackupStatus, error) {
 	api.Waiting("a manager to upload a backup")
 	api.Background("ctl info")
-	for {
+	for dueAt := now.GetBackups().GetScheduledAt(); ; {
 		switch b := now.GetBackups(); {
 		case b.GetFailures() > 0:
-			return iostreams.WithHint(errors.New("the settings are stored, but the backup has failed: "+b.GetFailure()), `the managers keep trying; "ctl info" shows the last result`)
+			return nil, fmt.Errorf("%w: %s", errBackupFailed, b.GetFailure())
 		case b.GetSavedAt() >= dueAt:
-			api.Streams().Info("%s has uploaded a backup to %s", b.GetSavedBy(), schedule.GetRepository())
-			return nil
+			return b, nil
 		}
 		if err := api.Pause(ctx); err != nil {
-			return err
+			return nil, err
 		}
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		now = resp.GetCluster()
 	}
+}
+
+// reportUpload reports the result of [awaitUpload] for a schedule that stays.
+func reportUpload(api *conn.Conn, schedule *modelv1.BackupSchedule, status *modelv1.BackupStatus, err error) error {
+	if errors.Is(err, errBackupFailed) {
+		return iostreams.WithHint(fmt.Errorf("the settings are stored, but %w", err), `the managers keep trying; "ctl info" shows the last result`)
+	}
+	if err == nil {
+		api.Streams().Info("%s has uploaded a backup to %s", status.GetSavedBy(), schedule.GetRepository())
+	}
+	return err
 }
 
 // checkBackups refuses a schedule without a key.

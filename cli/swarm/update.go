@@ -45,11 +45,16 @@ func update(s *iostreams.Streams) *cli.Command {
 			if !given && !c.IsSet("external-ca") && !c.IsSet("feature-level") {
 				return man.ShowHelp(s, c)
 			}
+			login, err := readLoginFile(s, c)
+			if err != nil {
+				return err
+			}
 			return conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 				if !given && !c.IsSet("external-ca") {
 					return raiseFeatureLevel(ctx, api)
 				}
-				return change(ctx, c, api)
+				defer login.close(ctx, api)
+				return change(ctx, c, api, login)
 			})(c)
 		},
 	}
@@ -81,7 +86,7 @@ func raiseFeatureLevel(ctx context.Context, api *conn.Conn) error {
 
 // change reads the settings and applies the given ones. After a conflicting change it
 // reads the settings again and retries.
-func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+func change(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFile) error {
 	for try := 1; ; try++ {
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
 		if err != nil {
@@ -108,6 +113,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			}
 			continue
 		}
+		if err := login.stage(ctx, api, resp.GetCluster().GetSpec().GetBackup(), req.GetSpec().GetBackup()); err != nil {
+			return err
+		}
 		api.Waiting("the swarm to apply the new settings")
 		updated, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
@@ -118,7 +126,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			}
 			err := printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 			reportAddresses(ctx, api, req, resp.GetCluster(), updated.GetCluster())
-			return cmp.Or(err, reportBackup(ctx, c, api, resp.GetCluster(), updated.GetCluster()))
+			return cmp.Or(err, reportBackup(ctx, c, api, login, resp.GetCluster(), updated.GetCluster()))
 		}
 		if !conn.RetriesConflict(err, try) {
 			return err

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"unicode"
 
@@ -13,8 +12,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// MaxLogin limits the login of a bucket in bytes. A longer one is refused.
-const MaxLogin = 64 << 10
+// SwarmLogin is the secret in which "ctl swarm update --backup-login-file" stores the credentials. No team can own this name.
+const SwarmLogin = "swarm.backup.login"
 
 // A Bucket is the place in an S3 store for the backups of a swarm.
 type Bucket struct {
@@ -102,23 +101,11 @@ func ParseS3Login(data []byte) (S3Login, error) {
 	if err != nil {
 		return S3Login{}, err
 	}
-	values := map[string]string{}
-	for i, line := range strings.Split(string(text), "\n") {
-		line = strings.TrimSpace(line)
-		name, value, found := strings.Cut(strings.TrimPrefix(line, "export "), "=")
-		name, value = strings.TrimSpace(name), LoginValue(value)
-		switch {
-		case line == "" || line[0] == '#':
-		case !found || strings.ContainsFunc(value, unicode.IsControl):
-			return S3Login{}, fmt.Errorf("line %d: want NAME=VALUE", i+1)
-		case !slices.Contains(s3Variables, name):
-			return S3Login{}, fmt.Errorf("line %d: want one of %s", i+1, strings.Join(s3Variables, ", "))
-		default:
-			values[name] = value
-		}
+	values, err := parseVariables(string(text), s3Variables, "one of "+strings.Join(s3Variables, ", "))
+	if err != nil {
+		return S3Login{}, err
 	}
-	secret := func(name string) sealed.Secret { return sealed.NewSecret([]byte(values[name])) }
-	l := S3Login{KeyID: secret("AWS_ACCESS_KEY_ID"), Key: secret("AWS_SECRET_ACCESS_KEY"), Token: secret("AWS_SESSION_TOKEN"), Region: values["AWS_DEFAULT_REGION"]}
+	l := S3Login{KeyID: values["AWS_ACCESS_KEY_ID"], Key: values["AWS_SECRET_ACCESS_KEY"], Token: values["AWS_SESSION_TOKEN"], Region: string(values["AWS_DEFAULT_REGION"].Reveal())}
 	switch {
 	case l.KeyID.IsZero() || l.Key.IsZero():
 		return S3Login{}, errors.New("want both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
@@ -126,25 +113,4 @@ func ParseS3Login(data []byte) (S3Login, error) {
 		return S3Login{}, errors.New("AWS_DEFAULT_REGION: want the name of a region, such as eu-central-1")
 	}
 	return l, nil
-}
-
-// LoginValue returns the value in the text after "=", without its quotes, its comment, and the white space around it. A comment
-// begins only after white space, as in a shell, so a password can contain #.
-func LoginValue(text string) string {
-	const space = " \t\n\f\r"
-	if quoted := strings.TrimLeft(text, space); strings.HasPrefix(quoted, `"`) || strings.HasPrefix(quoted, "'") {
-		for end := 1; end < len(quoted); end++ {
-			rest := quoted[end+1:]
-			comment := strings.TrimLeft(rest, space)
-			if endsLine := rest == "" || comment != rest && strings.HasPrefix(comment, "#"); quoted[end] == quoted[0] && endsLine {
-				return quoted[1:end]
-			}
-		}
-	}
-	for i := 1; i < len(text); i++ {
-		if text[i] == '#' && strings.IndexByte(space, text[i-1]) >= 0 {
-			return strings.TrimSpace(text[:i])
-		}
-	}
-	return strings.TrimSpace(text)
 }

@@ -20,7 +20,7 @@ import (
 // Whoever writes to the bucket with the backups of the swarm decides what a restored swarm runs. The checks in this file keep that
 // bucket and its login to the admins and the managers, when an admin sets them and with each later change.
 
-const ownLoginHint = "give the bucket credentials of its own: ctl secret create swarm_s3 FILE"
+const ownLoginHint = "give the bucket credentials of its own: ctl swarm update --backup-login-file FILE"
 
 // validateBackupBucket checks the form of the bucket in a schedule.
 func validateBackupBucket(f *faults.List, s *modelv1.BackupSchedule) {

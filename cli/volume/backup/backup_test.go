@@ -55,6 +55,24 @@ func TestAKeyIsOneLongLineThatNoErrorQuotes(t *testing.T) {
 	}
 }
 
+func TestALoginFileIsCheckedAsItsTaskWouldCheckIt(t *testing.T) {
+	t.Parallel()
+	const valid = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key"
+	for _, tt := range []struct{ location, flags, text, want string }{
+		{"s3:host/db", "--login-file -", valid, valid},
+		{"s3:host/db", "--login-file -", "AWS_ACCESS_KEY_ID=id", "s3 needs AWS_SECRET_ACCESS_KEY"},
+		{"s3:host/db", "--login-file -", "PATH=/tmp", "line 1"},
+		{"rest:https://host/db", "--login-file -", "# empty", "at least one line"},
+		{"s3:host/db", "--login-file - --login s3", valid, "cannot be used with"},
+		{"s3:host/db", "--login-file - --key-file -", valid, "both read standard input"},
+		{"s3:host/db", "--login-file=", valid, "want a FILE"},
+	} {
+		r := repository{location: tt.location, api: conn.New(iostreams.Streams{In: strings.NewReader(tt.text)}.WithDefaults(), nil)}
+		login, err := r.readLogin(commandLine(t, create(nil), tt.flags+" db"))
+		expect(t, tt.flags+" "+tt.text, string(login.Reveal()), err, tt.want)
+	}
+}
+
 func TestAnEmptyValueNeverMeansARealRestoreOfTheLatestBackup(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{"--as= db": "--as", "--backup= db": "empty", "--as drill db files": "one volume", "db db": "twice", "--as drill db": "ok"} {

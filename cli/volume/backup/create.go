@@ -63,7 +63,7 @@ func runCreate(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	s.Warnings(r.warnings(job.GetTemplate()))
 	api.Background("ctl service logs " + nameOf(job))
 	result, err := r.awaitRun(ctx, nameOf(job), "back up "+strings.Join(volumesOf(job.GetTemplate()), ", "))
-	if err != nil {
+	if err := cmp.Or(err, r.endTrial(ctx)); err != nil {
 		return err
 	}
 	for _, b := range result.Backups {

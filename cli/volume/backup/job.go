@@ -135,16 +135,24 @@ func (r *repository) getJob(ctx context.Context, ref string) (*controlv1.Service
 
 // startRun changes a job and starts a run, in place of one in progress.
 func (r *repository) startRun(ctx context.Context, ref string, change func(*controlv1.ServiceView) error) error {
+	return r.updateJob(ctx, ref, func(v *controlv1.ServiceView) error {
+		force := v.GetTemplate().GetForce()
+		err := change(v)
+		v.Template.Force = force + 1
+		return err
+	})
+}
+
+// updateJob changes a job. After a conflicting change it reads the job again and retries.
+func (r *repository) updateJob(ctx context.Context, ref string, change func(*controlv1.ServiceView) error) error {
 	for try := 1; ; try++ {
 		v, err := r.getJob(ctx, ref)
 		if err != nil {
 			return err
 		}
-		force := v.GetTemplate().GetForce()
 		if err := change(v); err != nil {
 			return err
 		}
-		v.Template.Force = force + 1
 		_, err = conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.UpdateService, &controlv1.UpdateServiceRequest{
 			RequestId: conn.RequestID(), Ref: ref, Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: v.GetTemplate(),
 		})

@@ -44,12 +44,17 @@ type repository struct {
 	jobs []*controlv1.ServiceView
 	// ownSecret is the name of the secret that the command has stored, or "".
 	ownSecret string
+	// login has the text of --login-file, or is empty.
+	login sealed.Secret
+	// spareLogins are the secrets of --login-file that close removes.
+	spareLogins []string
 }
 
 func repositoryFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "repository", Usage: "the backups are below `LOCATION`, such as s3:HOST/BUCKET or rest:https://HOST"},
 		&cli.StringFlag{Name: "login", Usage: "the `SECRET` with the credentials of the store, as lines NAME=VALUE"},
+		&cli.StringFlag{Name: "login-file", TakesFile: true, Usage: "like --login, but store the credentials in `FILE` as the secret NAME-backup-login"},
 		&cli.StringFlag{Name: "key-file", TakesFile: true, Usage: "the key that encrypts the backups is in `FILE`"},
 		&cli.StringFlag{Name: "name", Usage: "the repository is LOCATION/`NAME`, and its job NAME-backup", DefaultText: "the first volume"},
 	}
@@ -58,7 +63,7 @@ func repositoryFlags() []cli.Flag {
 // openRepository returns the repository that the flags describe, or else that of the job of the volumes. The caller closes it.
 func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repository, error) {
 	r := &repository{api: api, name: cmp.Or(c.String("name"), c.Args().First())}
-	if !c.IsSet("repository") && !c.IsSet("key-file") && !c.IsSet("login") {
+	if !c.IsSet("repository") && !c.IsSet("key-file") && !c.IsSet("login") && !c.IsSet("login-file") {
 		if err := r.readJobs(ctx); err != nil {
 			return nil, err
 		}
@@ -68,10 +73,18 @@ func openRepository(ctx context.Context, c *cli.Context, api *conn.Conn) (*repos
 	if err != nil {
 		return nil, err
 	}
+	login, err := r.readLogin(c)
+	if err != nil {
+		return nil, err
+	}
 	if err := r.readJobs(ctx); err != nil {
 		return nil, err
 	}
-	return r, r.useSecrets(ctx, c, password)
+	if err := r.useSecrets(ctx, c, password, login); err != nil {
+		r.close(ctx)
+		return nil, err
+	}
+	return r, nil
 }
 
 // readFlags sets the location, and returns the password.
@@ -79,7 +92,7 @@ func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err erro
 	switch {
 	case c.String("repository") == "" || c.String("key-file") == "":
 		return password, iostreams.WithHint(iostreams.UsageError("%s: want both --repository and --key-file", iostreams.CommandPath(c.Command.HelpName)),
-			`they go together with --login; to change only the credentials, use "ctl secret rotate"`)
+			`they go together with --login or --login-file; "ctl secret rotate" changes only the credentials`)
 	case !validName().MatchString(r.name):
 		return password, iostreams.WithHint(iostreams.UsageError("name %.60q: want at most 39 letters, digits, _ and -", r.name), "choose one with --name")
 	}
@@ -146,19 +159,26 @@ func (r *repository) useJobOf(volumes []string, name string) error {
 	case len(names) > 1:
 		return iostreams.WithHint(iostreams.UsageError("volume %s has %d backup jobs", volume, len(names)), "choose one: --name "+strings.Join(names, ", --name "))
 	case len(names) == 0:
-		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotFound, "no backup job found for %s", r.name), "name the backups with --repository, --login and --key-file")
+		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotFound, "no backup job found for %s", r.name), "name the backups with --repository, --login-file and --key-file")
 	}
 	return nil
 }
 
-// useSecrets stores the password.
-func (r *repository) useSecrets(ctx context.Context, c *cli.Context, password sealed.Secret) error {
+// useSecrets stores the password, and the login unless that is empty.
+func (r *repository) useSecrets(ctx context.Context, c *cli.Context, password, login sealed.Secret) error {
 	r.setAccess(c, password)
-	_, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateSecret,
-		&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: &modelv1.FileSpec{Name: r.ownSecret}, Data: password.Reveal()})
-	if errdefs.IsAlreadyExists(err) {
+	if err := r.createSecret(ctx, r.ownSecret, password); err != nil && !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+	if login.IsZero() {
 		return nil
 	}
+	return r.useLogin(ctx, password, login)
+}
+
+func (r *repository) createSecret(ctx context.Context, name string, data sealed.Secret) error {
+	_, err := conn.ChangeInTime(ctx, r.api, controlv1.ControlClient.CreateSecret,
+		&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: &modelv1.FileSpec{Name: name}, Data: data.Reveal()})
 	return err
 }
 
@@ -189,11 +209,13 @@ func (r *repository) explainForeignLogin(ctx context.Context, refusal error) err
 	return refusal
 }
 
-// close removes the secret with the password, unless a job uses it.
+// close removes the secrets of the command, unless a job uses them.
 func (r *repository) close(ctx context.Context) {
 	ctx, stop := cleanupContext(ctx)
 	defer stop()
-	if r.ownSecret != "" { // the managers refuse it while a job needs the secret
-		_, _ = conn.Change(ctx, r.api, controlv1.ControlClient.RemoveSecret, &controlv1.RemoveSecretRequest{RequestId: conn.RequestID(), Ref: r.ownSecret})
+	for _, name := range append(r.spareLogins, r.ownSecret) {
+		if name != "" { // the managers refuse it while a job needs the secret
+			_, _ = conn.Change(ctx, r.api, controlv1.ControlClient.RemoveSecret, &controlv1.RemoveSecretRequest{RequestId: conn.RequestID(), Ref: name})
+		}
 	}
 }

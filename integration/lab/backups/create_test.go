@@ -13,11 +13,11 @@ import (
 	"github.com/skep-project/skep/internal/testenv"
 )
 
-// repositoryFlags writes a key, stores the login, and returns the flags that name them and the store.
+// repositoryFlags writes a key, and returns the flags that name it, the login and the store.
 func (s *swarm) repositoryFlags(location string) string {
 	s.Helper()
-	s.do("test -e backup.key || { openssl rand -hex 32 >backup.key; ctl secret create s3 s3.env; }")
-	return " --login s3 --key-file backup.key --repository " + location + " "
+	s.do("test -e backup.key || openssl rand -hex 32 >backup.key")
+	return " --login-file s3.env --key-file backup.key --repository " + location + " "
 }
 
 // followBackupAdvice runs the one command that "ctl swarm check" gives for backups of volumes, which must then give none.

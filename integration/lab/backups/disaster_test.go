@@ -44,10 +44,9 @@ func TestTheGuideLeadsFromTheLossOfAllHostsToTheRunningDatabase(t *testing.T) {
 	s.do("stat -c '%u %a' restored/data/db; cat restored/data/db/backup_label", "999 700", "pg_basebackup")
 	s.do("ctl swarm init")
 	// The repository has the data of dev02 and of new01, and the new swarm cannot know which one was in use.
-	s.refused("ctl secret create s3 s3.env; ctl volume restore -f --to new02 --login s3 --key-file backup.key --repository "+s.store.S3+" db", "Backup "+latest, "--backup ID")
-	s.Until(s.manager, "ctl secret rm s3", "s3")
+	s.refused("ctl volume restore -f --to new02 --login-file s3.env --key-file backup.key --repository "+s.store.S3+" db", "Backup "+latest, "--backup ID")
 	s.typed(page, "Without a backup of the swarm", storeAt(s.store.S3), "new01=new02 --backup "+latest)
 	s.typed("postgresql", "## Create the database")
 	s.do(orders, "wax")
-	s.refused("ctl volume backup create --login s3 --key-file backup.key --repository "+s.store.S3+" db </dev/null", "already has 2 backups")
+	s.refused("ctl volume backup create --login-file s3.env --key-file backup.key --repository "+s.store.S3+" db </dev/null", "already has 2 backups")
 }

@@ -74,7 +74,7 @@ func TestARestoreDestroysNothing(t *testing.T) {
 	s.write("third")
 	s.refused("ctl volume restore --force db", "ctl service scale db=0")
 	s.refused("ctl volume restore --as db db", "already")
-	s.refused("openssl rand -hex 32 | ctl volume restore --as drill --login s3 --key-file - --repository "+s.store.REST+" db", "key")
+	s.refused("openssl rand -hex 32 | ctl volume restore --as drill --login-file s3.env --key-file - --repository "+s.store.REST+" db", "key")
 
 	s.check(s.Hosts["dev01"].FillDisk(420 << 20))
 	for _, name := range []string{"drill", "older", "newer"} {
@@ -151,18 +151,17 @@ func TestATeamBacksUpOnlyItsOwnVolumes(t *testing.T) {
 	s.do(`openssl rand -hex 32 >backup.key
 for team in shop blog; do
 	ctl team create $team; ctl user create --team $team --role operator -o $team.ctx $team; ctl context create $team --from $team.ctx
-	ctl --context $team secret create ${team}_s3 s3.env
 done
 ctl --context shop service create` + quickly + `--name shop_db --group 100001 --mount source=shop_db,target=/data,volume-opt=pin=true alpine sleep 1d
 ctl exec shop_db.1 sh -c 'echo first >/data/note; chown 100001:70 /data/note /data; chmod 600 /data/note; chmod 750 /data'`)
 	flags := " --key-file backup.key --repository " + s.store.REST
-	s.do("ctl --context shop volume backup create --login shop_s3" + flags + " shop_db; ctl --context shop volume restore --as shop_drill shop_db")
+	s.do("ctl --context shop volume backup create --login-file s3.env" + flags + " shop_db; ctl --context shop volume restore --as shop_drill shop_db")
 	s.Must("dev02", "cd /var/lib/skep/volumes/shop_drill/_data; stat -c '%u:%g %a' . note; cat note", "100001:70 750\n100001:70 600\nfirst")
 
 	s.do("ctl secret create s3 s3.env")
 	s.refused("ctl volume backup create --login s3"+flags+" shop_db", "outside the team with --name")
 
-	s.refused("ctl --context blog volume backup create --name blog_db --login blog_s3"+flags+" shop_db", "not found")
+	s.refused("ctl --context blog volume backup create --name blog_db --login-file s3.env"+flags+" shop_db", "not found")
 	s.refused("ctl --context blog volume restore --to dev02 --as blog_db shop_db", "no backup job")
 	s.refused("ctl --context shop volume restore --as blog_db shop_db", "blog_db")
 	s.refused("ctl --context shop volume restore --to dev01 --as shop_two shop_db", "dev01")

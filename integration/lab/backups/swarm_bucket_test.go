@@ -37,13 +37,29 @@ func TestASwarmIsRestoredFromItsBucketAndUploadsOnlyWhenAnAdminSaysSo(t *testing
 		t.Fatalf("the bucket has %d backups after %q, want one", uploads(), out)
 	}
 
+	// The same file changes nothing, and wrong credentials do not replace those that work.
+	const logins = "ctl secret ls --format '{{.Name}} {{.ID}}' | grep swarm"
+	first := s.do(logins)
+	s.do("ctl swarm update --backup-login-file swarm-s3.env")
+	if uploads() != 1 {
+		t.Errorf("the same file has led to %d backups, want one", uploads())
+	}
+	s.refused("ctl swarm update --backup-login-file wrong.env", "keeps its previous credentials", "the store answers 403")
+	if now := s.do(logins); now != first {
+		t.Fatalf("the logins are %q, want %q", now, first)
+	}
+	s.do("echo '# new' >>swarm-s3.env; ctl swarm update --backup-login-file swarm-s3.env 2>&1; ctl info", "has uploaded", "Login: swarm.backup.login\n")
+	if now := s.do(logins); now == first || strings.Contains(now, "\n") {
+		t.Fatalf("the logins are %q, want one in place of %q", now, first)
+	}
+
 	// A command gets the backups too, and its failure is not hidden by the upload.
 	s.check(s.Hosts["dev01"].StopDaemon(s.Ctx))
 	s.check(s.Hosts["dev01"].StartDaemon(s.Ctx, "--backup-command", "cat >/tmp/copies/newest"))
 	s.Until("dev01", "ctl node ls", "Ready")
-	s.do("echo wax | ctl config create comb -; ctl secret rotate swarm_s3 swarm-s3.env")
+	s.do("echo wax | ctl config create comb -; ctl secret rotate swarm.backup.login swarm-s3.env")
 	s.Until("dev01", "ctl info", "backup command: exit status")
-	s.do("mkdir copies; ctl swarm update --backup-login swarm_s3; ctl swarm backup verify --identity swarm.key copies/newest")
+	s.do("mkdir copies; ctl swarm update --backup-login-file swarm-s3.env; ctl swarm backup verify --identity swarm.key copies/newest")
 
 	files := s.pack("swarm-s3.env swarm.key")
 	s.check(s.Hosts["dev01"].Kill())
@@ -55,7 +71,7 @@ func TestASwarmIsRestoredFromItsBucketAndUploadsOnlyWhenAnAdminSaysSo(t *testing
 	}
 	s.do("ctl config ls", "jar", "comb")
 	s.Until("new01", "ctl info", "Error: upload: a restored swarm does not upload")
-	s.refused("ctl swarm check", "ctl swarm update --backup-login swarm_s3")
+	s.refused("ctl swarm check", "ctl swarm update --backup-login swarm.backup.login")
 	if uploads() != before {
 		t.Fatalf("the bucket has %d backups after the restore, want %d", uploads(), before)
 	}
