@@ -21,10 +21,10 @@ import (
 //  3. keepSaved saves only the next key.
 //
 // A failure of step 1 does not prevent step 2, because the present key may be stolen. The node reports the failure, and keepSaved
-// tries again.
+// tries again. Between changes, and on a daemon without a save command, the locker only checks the copy.
 type locker struct {
 	keys *keystore.Store
-	// place is nil without a save command.
+	// place is nil without an unlock command.
 	place *unlockKeyPlace
 	log   *slog.Logger
 	// changed tells keepSaved that the store or the copy has changed; capacity 1.
@@ -41,16 +41,24 @@ type locker struct {
 	result *modelv1.UnlockKeySave
 }
 
+// checkInterval is the time after which a daemon with a save command checks again that the unlock command prints the key.
+const checkInterval = time.Hour
+
 // A resealFunc encrypts other data than that of the key store again, see [keystore.Store.Relock].
 type resealFunc = func(former, kek sealed.Secret) error
 
 func newLocker(keys *keystore.Store, cfg Config) *locker {
-	l := &locker{keys: keys, log: cfg.Log, changed: make(chan struct{}, 1), turn: make(chan struct{}, 1), result: &modelv1.UnlockKeySave{}}
-	if cfg.UnlockSaveCommand != "" {
+	l := &locker{keys: keys, log: cfg.Log, changed: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
+	if cfg.UnlockCommand != "" {
 		l.place = &unlockKeyPlace{saveCommand: cfg.UnlockSaveCommand, readCommand: cfg.UnlockCommand, env: cfg.UnlockEnv, timeout: unlockTime, log: cfg.Log}
+	}
+	if l.saves() {
+		l.result = &modelv1.UnlockKeySave{}
 	}
 	return l
 }
+
+func (l *locker) saves() bool { return l.place != nil && l.place.saveCommand != "" }
 
 // relock replaces the node's KEK and encrypts the new one with the unlock key. A zero key stores the KEK unencrypted. If ctx ends
 // before the key is saved, the store keeps its present key.
@@ -74,7 +82,9 @@ func (l *locker) relockUnless(ctx context.Context, needless func() bool, unlock 
 			return nil
 		}
 		// A caller that retries after an error of the disk must not run the command each time.
-		if l.place != nil && !unlock.IsZero() && !unlock.Equal(l.next) {
+		if !l.saves() {
+			l.saved = savedKeys{} // a rotation job can have changed the copy
+		} else if !unlock.IsZero() && !unlock.Equal(l.next) {
 			l.saved = l.place.save(ctx, distinctKeys(l.keys.UnlockKey(), unlock))
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -103,17 +113,25 @@ func (l *locker) inTurn(ctx context.Context, do func() error) error {
 	return do()
 }
 
-// keepSaved saves the unlock key whenever the copy has other keys than those that the store needs, until ctx ends. It passes each
-// result to report. Without a save command, keepSaved returns at once.
+// keepSaved saves the unlock key after a start and after each change of the store, and checks the copy in between, until ctx ends.
+// It passes each result to report. Without an unlock command, keepSaved returns at once.
 func (l *locker) keepSaved(ctx context.Context, report func(*modelv1.UnlockKeySave)) {
 	if l.place == nil {
 		return
 	}
+	mustSave := l.saves()
 	for rest := unlockPause; ctx.Err() == nil; {
 		report(l.lastResult()) // before a command that can hang
+		look := l.checkCopy
+		if mustSave {
+			look = l.updateCopy
+		}
 		var again <-chan time.Time
-		if l.updateCopy(ctx) {
-			rest = unlockPause
+		if look(ctx) {
+			mustSave, rest = false, unlockPause
+			if l.saves() && !l.keys.UnlockKey().IsZero() {
+				again = time.After(checkInterval)
+			}
 		} else {
 			again, rest = time.After(rest), min(2*rest, maxUnlockPause)
 		}
@@ -122,9 +140,31 @@ func (l *locker) keepSaved(ctx context.Context, report func(*modelv1.UnlockKeySa
 		case <-ctx.Done():
 		case <-again:
 		case <-l.changed:
-			rest = unlockPause
+			mustSave, rest = l.saves(), unlockPause
 		}
 	}
+}
+
+// checkCopy runs the unlock command, and reports whether the node has no fault afterwards. It does not repair the copy: that would
+// seal the key for any state of a TPM, without a person who has entered the key.
+func (l *locker) checkCopy(ctx context.Context) bool {
+	_ = l.inTurn(ctx, func() error { // it fails only if ctx ends
+		if l.keys.UnlockKey().IsZero() {
+			return nil
+		}
+		switch found := l.place.read(ctx); {
+		case !found.known:
+		case l.saves():
+			l.saved = found
+			l.saved.fault = `the unlock command no longer prints the key; "ctl swarm unlock-key --rotate" saves a new one`
+		case len(found.keys) > 0: // a failure proves nothing here, because such a command may work only during a boot
+			l.saved = found
+			l.saved.fault = "the unlock command prints another key, and the daemon has no --unlock-save-command"
+		}
+		l.updateResult()
+		return nil
+	})
+	return l.lastResult().GetFault() == ""
 }
 
 // updateCopy reports whether the copy has exactly the keys that the store needs, and saves them if not.
@@ -150,14 +190,18 @@ func (l *locker) updateCopy(ctx context.Context) (current bool) {
 func (l *locker) updateResult() {
 	result := &modelv1.UnlockKeySave{}
 	if key := l.keys.UnlockKey(); !key.IsZero() && l.saved.known {
-		result.Number = l.keys.LatestNumber()
+		if l.saves() { // commands wait only for a result with a number
+			result.Number = l.keys.LatestNumber()
+		}
 		if !slices.ContainsFunc(l.saved.keys, key.Equal) {
 			result.Fault = l.saved.fault
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.result = result
+	if l.result = result; !l.saves() && result.GetFault() == "" {
+		l.result = nil
+	}
 }
 
 func (l *locker) lastResult() *modelv1.UnlockKeySave {
@@ -169,7 +213,7 @@ func (l *locker) lastResult() *modelv1.UnlockKeySave {
 // warnings returns a warning if this node would stay locked after a restart although it has a save command.
 func (l *locker) warnings() []string {
 	fault := l.lastResult().GetFault()
-	if fault == "" {
+	if fault == "" || !l.saves() {
 		return nil
 	}
 	return []string{"this manager stays locked after a restart, because it has not saved the unlock key: " + fault + "; its daemon keeps trying, and logs the cause"}

@@ -10,12 +10,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sealed"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -254,6 +257,70 @@ func TestAStartSavesTheKeyOnlyIfTheUnlockCommandDoesNotPrintIt(t *testing.T) {
 			t.Errorf("%.20s: the save command ran %d times, want %d", damage, runs, wantRuns)
 		}
 	}
+}
+
+// watch runs keepSaved in a bubble, and returns a function that lets time pass and returns the result.
+func (h *lockedHost) watch(t *testing.T) (after func(time.Duration) *modelv1.UnlockKeySave) {
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	t.Cleanup(func() { stop(); running.Wait() })
+	running.Go(func() { h.keepSaved(ctx, func(*modelv1.UnlockKeySave) {}) })
+	return func(d time.Duration) *modelv1.UnlockKeySave {
+		time.Sleep(d)
+		synctest.Wait()
+		return h.lastResult()
+	}
+}
+
+func TestASavedKeyThatGetsLostIsReportedAndNotSealedAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := newLockedHost(t, saveToFile, readFromFile)
+		h.rotate(nil)
+		after := h.watch(t)
+		wantFault := func(when string, d time.Duration, want bool) {
+			t.Helper()
+			if r := after(d); (r.GetFault() != "") != want || r.GetNumber() != h.keys.LatestNumber() {
+				t.Fatalf("%s: got %v, want a fault: %v", when, r, want)
+			}
+		}
+		wantFault("at first", 0, false)
+		h.shell("mv disk/key away")
+		wantFault("without the file", checkInterval+time.Minute, true)
+		h.shell("test ! -e disk/key; mv away disk/key")
+		wantFault("with the file", maxUnlockPause, false)
+		h.shell("rm disk/key")
+		wantFault("without the file again", checkInterval+time.Minute, true)
+		h.rotate(nil)
+		wantFault("after a rotation", 0, false)
+	})
+}
+
+func TestWithoutASaveCommandOnlyAnotherKeyIsAFault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := newLockedHost(t, saveToFile, readFromFile)
+		h.place.saveCommand, h.result = "", nil
+		store := func(key sealed.Secret) {
+			h.shell("echo " + string(sealed.FormatUnlockKey(key).Reveal()) + " >disk/key")
+		}
+		first := h.rotate(nil)
+		after := h.watch(t)
+		if r := after(0); r != nil {
+			t.Errorf("with a command that fails: got %v, want no result", r)
+		}
+		store(first)
+		second := h.rotate(nil)
+		r := after(0)
+		node := &modelv1.Node{Description: &modelv1.NodeDescription{UnlockKeySave: r}}
+		if _, awaited := nodefault.UnsavedUnlockKey(node, 2); !strings.Contains(r.GetFault(), "no --unlock-save-command") || awaited {
+			t.Errorf("with the previous key: got %v, and a rotation fails: %v; want only a fault", r, awaited)
+		}
+		store(second)
+		if r := after(maxUnlockPause); r != nil {
+			t.Errorf("with the current key: got %v, want no result", r)
+		}
+	})
 }
 
 func TestAnOlderUnlockKeyIsNeitherUsedNorSaved(t *testing.T) {

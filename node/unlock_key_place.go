@@ -16,6 +16,7 @@ const maxSaveOutput = 1 << 20
 
 // An unlockKeyPlace is where the operator's commands keep the unlock key of this node, for example a file that a TPM has sealed.
 type unlockKeyPlace struct {
+	// saveCommand is empty if the operator stores the key.
 	saveCommand, readCommand string
 	env                      []string
 	// timeout limits one run of the save command. Then the command and its child processes are killed.

@@ -34,7 +34,7 @@ var managerRows = []*Row{
 		Code: UnlockKeyNotSaved, Severity: Warning, Name: "unlock key not saved",
 		// After a restart, this fault is the reason why the node is down.
 		whileDown: true,
-		Meaning:   "The [command that saves the unlock key](../how-to/autolock.md#if-the-key-is-not-saved) has failed, so the manager stays locked after a restart.",
+		Meaning:   "The unlock command [does not print the current unlock key](../how-to/autolock.md#if-the-key-is-not-saved), so the manager stays locked after a restart.",
 		applies:   func(in Input) bool { return in.Node.GetDescription().GetUnlockKeySave().GetFault() != "" },
 		describe: func(in Input) Details {
 			return inDaemonLog("it stays locked after a restart, because it has not saved the unlock key: " + in.Node.GetDescription().GetUnlockKeySave().GetFault())
@@ -76,7 +76,7 @@ func promotionFailed(in Input) bool {
 func UnsavedUnlockKey(n *modelv1.Node, number uint64) (fault string, unsaved bool) {
 	save := n.GetDescription().GetUnlockKeySave()
 	switch {
-	case save == nil:
+	case save == nil, save.GetNumber() == 0 && save.GetFault() != "": // a fault without a number is that of a daemon without the command
 		return "", false
 	case isDown(Input{Node: n}) || save.GetNumber() == number:
 		return save.GetFault(), save.GetFault() != ""
