@@ -114,7 +114,10 @@ func TestOtherSettingsDoNotResumeTheUploadsOfARestoredSwarm(t *testing.T) {
 	s := clitest.ThreeManagers()
 	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 6}
 	s.Cluster.Cluster.Spec.Backup = &modelv1.BackupSchedule{Every: int64(time.Hour), Recipients: []string{bucketRecipient}, Repository: "s3:host/swarm", Login: "s3", UploadsPaused: true}
-	check(t, clitest.Run(t, s, "swarm", "update", "--backup-every", "2h"), 0, "Swarm updated.")
+	s.Upload = func(string) string { return "a restored swarm does not upload" }
+	check(t, clitest.Run(t, s, "swarm", "update", "--backup-every", "2h"), 1, "Swarm updated.", "does not upload")
+	check(t, clitest.Run(t, s, "swarm", "update", "--backup-recipient", bucketRecipient), 1, "Swarm updated.", "does not upload")
+	check(t, clitest.Run(t, s, "swarm", "update", "--autolock=false"), 0, "Swarm updated.")
 	if !s.Cluster.GetCluster().GetSpec().GetBackup().GetUploadsPaused() {
 		t.Error("the uploads are resumed")
 	}

@@ -30,7 +30,7 @@ func backupFlags() []cli.Flag {
 
 // setBackups parses the flags for the schedule into spec and reports whether there are any.
 func setBackups(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err error) {
-	if !c.IsSet("backup-every") && !c.IsSet("backup-recipient") && !setsBucket(c) {
+	if !setsBackups(c) {
 		return false, nil
 	}
 	if spec.Backup == nil {
@@ -54,6 +54,10 @@ func setBackups(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err erro
 		spec.Backup.Recipients = append(spec.Backup.Recipients, key)
 	}
 	return true, setBucket(c, spec.GetBackup())
+}
+
+func setsBackups(c *cli.Context) bool {
+	return c.IsSet("backup-every") || c.IsSet("backup-recipient") || setsBucket(c)
 }
 
 func setsBucket(c *cli.Context) bool { return c.IsSet("backup-repository") || loginFlag(c) != "" }
@@ -112,14 +116,14 @@ func checkBucket(c *cli.Context, b *modelv1.BackupSchedule) error {
 	return nil
 }
 
-// reportBackup follows an update of the settings. If the update names a bucket, reportBackup waits for the result of the backup
-// that has become due.
+// reportBackup follows an update of the settings. If the update is about backups that go to a bucket, reportBackup waits for the
+// result of the backup that has become due.
 func reportBackup(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFile, before, now *modelv1.Cluster) error {
 	schedule, dueAt := now.GetSpec().GetBackup(), now.GetBackups().GetScheduledAt()
 	if schedule.GetEvery() == 0 {
 		return nil
 	}
-	if !setsBucket(c) || schedule.GetRepository() == "" {
+	if !setsBackups(c) || schedule.GetRepository() == "" {
 		if dueAt != before.GetBackups().GetScheduledAt() {
 			api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
 		}

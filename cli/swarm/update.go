@@ -94,7 +94,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFil
 		}
 		req := &controlv1.UpdateClusterRequest{
 			RequestId: conn.RequestID(), Version: resp.GetCluster().GetMeta().GetVersion(), Spec: &modelv1.ClusterSpec{},
-			RetryBackup: c.IsSet("backup-every") || setsBucket(c),
+			RetryBackup: setsBackups(c),
 		}
 		proto.Merge(req.Spec, resp.GetCluster().GetSpec())
 		if _, err := setUpdated(c, req.GetSpec()); err != nil {

@@ -29,9 +29,11 @@ func validateBackupSchedule(f *faults.List, s *modelv1.BackupSchedule) {
 
 // rescheduleBackups checks the schedule in the spec of c, which is the next version of the cluster in snap. If the schedule
 // changes, a backup becomes due, so that the operator sees at once whether it works. With retry, so does one that has failed.
+// With retry and a bucket, one always does, because an earlier upload does not show that the present credentials work.
 func (s *Server) rescheduleBackups(snap *store.Snapshot, c *modelv1.Cluster, retry bool, at int64) error {
 	schedule := c.GetSpec().GetBackup()
-	if proto.Equal(schedule, snap.Cluster().GetSpec().GetBackup()) && (!retry || c.GetBackups().GetFailures() == 0) {
+	repeats := retry && (c.GetBackups().GetFailures() > 0 || schedule.GetRepository() != "")
+	if proto.Equal(schedule, snap.Cluster().GetSpec().GetBackup()) && !repeats {
 		return nil
 	}
 	if c.GetFips() && schedule.GetEvery() != 0 {

@@ -146,3 +146,19 @@ func TestOnlyAnAdminRotatesTheLoginOfTheSwarmAndOnlyToALogin(t *testing.T) {
 	_, err := w.removeSecret("swarm_s3")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "in use as the login", "--backup-login")
 }
+
+func TestARetryMakesAnUploadDueAlsoAfterASuccess(t *testing.T) {
+	t.Parallel()
+	w, _ := newBucketWorld(t)
+	w.mustSetBucket(swarmBucket, "swarm_s3")
+	for _, retry := range []bool{false, true} {
+		before, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		after, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: before.GetCluster().GetSpec(), RetryBackup: retry})
+		if isDue := after.GetCluster().GetBackups().GetScheduledAt() > before.GetCluster().GetBackups().GetScheduledAt(); err != nil || isDue != retry {
+			t.Errorf("retry %v: a backup is due: %v, %v", retry, isDue, err)
+		}
+	}
+}
