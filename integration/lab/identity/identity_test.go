@@ -148,9 +148,11 @@ func TestTheGuide(t *testing.T) {
 	s.await("client", func(t tally) bool { return len(t.seen[2]) == 2 })
 
 	s.Must("m1", `cp $(command -v ctl) /tmp/ctl && ctl team create --allow bind=/tmp/ctl:ro --constraint node.role==manager blog`)
-	s.followGuide("The default URL of the tokens")
+	s.followGuide("### The swarm itself")
 	s.Must("m1", `ctl service create -q --name blog_deploy --update-monitor 1s --init --mount type=bind,source=/tmp/ctl,target=/ctl,readonly `+
-		`--identity-token name=swarm,audience=$(ctl issuer ls --format '{{.Audience}}') alpine sleep 3600`)
+		`--identity-opt login=true --identity-token name=swarm,audience=$(ctl issuer ls --format '{{.Audience}}') alpine sleep 3600`)
+	s.Must("m1", `ctl exec blog_deploy.1 sh -c "ctl login && ctl service cert ls && ctl logout"`, "blog_deploy.1")
+	// Jobs from before the option login bring their own ctl, token and address.
 	s.Must("m1", `ctl exec blog_deploy.1 sh -c "/ctl login --token-file /run/identity/tokens/swarm $(ctl issuer ls --format '{{.Address}}') && /ctl service cert ls"`, "blog_deploy.1")
 }
 
