@@ -221,7 +221,7 @@ func (h *checkHelper) Close() {
 		_, _ = h.process.process.Delete(ctx) // as above
 	}
 	h.removePipes()
-	for range h.lines { //nolint:revive // until readLines has returned
+	for range h.lines { // until readLines has returned
 	}
 	if h.handle != nil {
 		h.handle.Release()
