@@ -28,12 +28,12 @@ func scheduleAfter(stored, wanted *modelv1.ServiceSpec) *modelv1.Schedule {
 // also one that the job itself has started.
 func (u *update) addRun(old *controlv1.ServiceView, revises bool) {
 	svc, last := old.GetService(), servicemode.LastRun(old.GetService())
-	first, err := strconv.ParseUint(svc.GetSpec().GetLabels()[stackspec.RunLabel], 10, 64)
+	first := stackspec.FirstRun(svc.GetSpec())
 	cause := ""
 	switch {
 	case revises:
 		cause = "the containers change"
-	case err != nil:
+	case first == 0:
 		cause = "run-on-deploy is new"
 	case u.request.GetSpec().GetReplicatedJob().GetCompletions() > svc.GetSpec().GetReplicatedJob().GetCompletions(): // a run without replicas completes too
 		cause = "the job gets more replicas"

@@ -18,6 +18,15 @@ const ScheduleLabel = "skep.stack.schedule"
 // RunLabel marks a job with run-on-deploy. Its value is the number of the first run with the deployed settings.
 const RunLabel = "skep.stack.run"
 
+// FirstRun returns the number in the RunLabel of a job, or 0 if the job does not have a valid one.
+func FirstRun(job *modelv1.ServiceSpec) uint64 {
+	n, err := strconv.ParseUint(job.GetLabels()[RunLabel], 10, 64)
+	if err != nil {
+		return 0
+	}
+	return n
+}
+
 // scheduleKey is the key of x-skep with the cron expression. The keys of its options begin with it.
 const scheduleKey = "schedule"
 
