@@ -1417,8 +1417,8 @@ type UpdateClusterRequest struct {
 	// External CAs that sign for the current root from now on, if the root's key is at an
 	// external CA. Empty: no change.
 	External []*v1.ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
-	// If the last scheduled backup has failed, the next one is due at once, also if the
-	// schedule stays the same.
+	// If the last scheduled backup has failed, or if the swarm has a bucket, the next backup
+	// is due at once, also if the schedule stays the same.
 	RetryBackup bool `protobuf:"varint,21,opt,name=retry_backup,json=retryBackup,proto3" json:"retry_backup,omitempty"`
 	// Floating addresses to add, or whose options to replace. Their candidates are ignored.
 	AddAddresses []*v1.FloatingAddress `protobuf:"bytes,22,rep,name=add_addresses,json=addAddresses,proto3" json:"add_addresses,omitempty"`

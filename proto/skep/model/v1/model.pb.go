@@ -4412,7 +4412,7 @@ type NodeDescription struct {
 	InputFirewall string `protobuf:"bytes,38,opt,name=input_firewall,json=inputFirewall,proto3" json:"input_firewall,omitempty"`
 	// Absent: the agent is older, or has never listed its images. The control API does not return it. Written from feature level 6.
 	Images *ImageInventory `protobuf:"bytes,39,opt,name=images,proto3" json:"images,omitempty"`
-	// Absent: the daemon has no command that saves the unlock key. Written from feature level 6.
+	// Absent: the daemon has no command that saves the unlock key, and no fault of its unlock command. Written from feature level 6.
 	UnlockKeySave *UnlockKeySave `protobuf:"bytes,41,opt,name=unlock_key_save,json=unlockKeySave,proto3" json:"unlock_key_save,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4696,7 +4696,7 @@ func (x *NodeDescription) GetUnlockKeySave() *UnlockKeySave {
 // UnlockKeySave tells whether a daemon has saved the unlock key where its unlock command finds the key.
 type UnlockKeySave struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The unlock_number of the key that the result is about. 0: the node has no unlock key, or no result yet.
+	// The unlock_number of the key that the result is about. 0: the node has no unlock key, no save command or no result yet.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	// Reason why the unlock command does not print that key. Empty: it does. The text contains no output of a command.
 	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
