@@ -22,6 +22,9 @@ func checkServiceFlag(c *cli.Context) error {
 	if c.NArg() > 0 || c.IsSet("claim") {
 		return iostreams.UsageError("--service: cannot be used with an issuer or with --claim")
 	}
+	if !c.IsSet("role") && !c.IsSet("team") { // the default would let the service of a team read the whole swarm
+		return iostreams.UsageError("--service: want --role or --team too")
+	}
 	var f faults.List
 	f.Name("name", c.String("service"))
 	if err := f.Err("--service"); err != nil {

@@ -64,7 +64,7 @@ func (r *request) useTaskFiles(dir string) (address string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("login: read the address of this task's swarm: %w", err)
 	}
-	if r.tokenFile != "" || r.isPerson() {
+	if _, hasToken := r.s.LookupEnv(tokenVariable); hasToken || r.tokenFile != "" || r.isPerson() {
 		return string(data), nil
 	}
 	token, err := r.s.ReadText(filepath.Join(dir, identityspec.LoginToken), 2*claims.MaxToken)

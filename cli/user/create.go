@@ -57,7 +57,7 @@ func WarnOfMissingSecrets(ctx context.Context, c *cli.Context, api *conn.Conn) {
 	for _, name := range c.StringSlice("secret") {
 		resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetSecret, &controlv1.GetSecretRequest{Ref: name})
 		if errdefs.IsNotFound(err) || err == nil && resp.GetSecret().GetSpec().GetName() != name {
-			api.Streams().Warn("no secret has the name " + name + ", and a supplier cannot create it; check the name, or run: ctl secret create " + name + " FILE")
+			api.Streams().Warn("no secret has the name " + name + ", and a supplier cannot create it; check the name, and unless a stack file declares the secret, run: ctl secret create " + name + " FILE")
 		}
 	}
 }

@@ -266,7 +266,7 @@ func (a *admission) warn() error {
 	a.warnings = append(a.warnings, lostTaskWarnings(snap, a.old, a.svc)...)
 	if a.svc.GetTarget() != a.old.GetTarget() {
 		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
-			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.withheldWarnings(target),
+			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()), a.loginWarnings(target), a.withheldWarnings(target),
 			floating.PortWarnings(a.tx.Base(), snap))
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/logins"
@@ -157,4 +158,19 @@ func identityWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec, old, next
 	expiry, _ := identityspec.Lifetimes(snap.Cluster().GetSpec().GetServiceCerts(), next)
 	return []string{fmt.Sprintf("service %s: each certificate ends after %s, so its program must read the files in %s again or use the socket there; "+
 		"--identity-opt signal=HUP or --identity-cmd reports each renewal to it", spec.GetName(), display.Duration(expiry), identityspec.Dir)}
+}
+
+// loginWarnings returns a warning if the tasks of a service ask for a login, but cannot reach the managers. Otherwise a
+// scheduled job would show that only at its first run.
+func (a *admission) loginWarnings(t *modelv1.TaskTemplate) []string {
+	leadsOutside := func(m *modelv1.NetworkMembership) bool { return !a.tx.Network(idOf(m.GetNetwork())).GetSpec().GetInternal() }
+	prefix := "service " + a.name + `: "ctl login" cannot reach the managers, because `
+	switch {
+	case !t.GetIdentity().GetLogin() || len(t.GetNetworks()) == 0:
+	case !slices.ContainsFunc(t.GetNetworks(), leadsOutside):
+		return []string{prefix + "all networks of the service are internal; add another network"}
+	case a.team != nil && len(teamspec.AllowedPorts(a.team.GetSpec(), teamspec.AllowNodePort)) == 0:
+		return []string{prefix + "its team may not connect to the nodes; an admin allows that with: ctl team update --allow node-port=2377 " + a.team.GetSpec().GetName()}
+	}
+	return nil
 }

@@ -31,7 +31,7 @@ ctl stack deploy -q -c /tmp/supply.yml supply`
 func TestATaskLogsInToItsOwnSwarmOnlyByARule(t *testing.T) {
 	s := newSwarm(t)
 	defer s.logOnFailure("supply_job", "direct")
-	s.do("ctl swarm update --default-userns private\n" + supplyStack + "\nctl issuer allow --service direct")
+	s.do("ctl swarm update --default-userns private\n" + supplyStack + "\nctl issuer allow --service direct --role viewer")
 	s.failJob("supply_job", "no rule")
 	s.do("ctl issuer allow --service supply_job --role supplier --secret value; ctl service update -q --force supply_job")
 	s.do("ctl secret ls --format '{{.Name}} {{.Version}}'", "value 2")
@@ -39,6 +39,8 @@ func TestATaskLogsInToItsOwnSwarmOnlyByARule(t *testing.T) {
 	// ctl can be the program of a task, and a token never goes to an address from the command line.
 	s.do("ctl service create -q --name direct --mode replicated-job --restart-condition none --identity-opt login=true alpine ctl login")
 	s.MustExit("m1", `ctl service run direct sh -c 'ctl login $(cat $SKEP_TASK_LOGIN/address)'`, 1, "for people")
+
+	s.MustExit("m1", `ctl service run direct env SKEP_ID_TOKEN=other ctl login`, 1, "the token in SKEP_ID_TOKEN")
 
 	// A team reaches the managers only with the allowance that it needed before.
 	s.do("ctl team create shop; ctl issuer allow --service shop_watch --team shop")
@@ -62,7 +64,7 @@ func TestTasksLogInAfterAllManagersWereReplaced(t *testing.T) {
 	join("w1", "", "worker", "m1")
 	s.Must("m1", "set -e; "+supplyStack+`
 ctl issuer allow --service supply_job --role supplier --secret value
-ctl issuer allow --service watch
+ctl issuer allow --service watch --role viewer
 ctl service create -q --name watch --init --identity-opt login=true alpine sleep 1d
 ctl exec watch.1 ctl login`)
 	task := s.Must("m1", "ctl service ps -q watch")
