@@ -84,7 +84,7 @@ ctl service update -d --env-add DAYS=9999 renew`)
 			t.Error("the next run has not repeated the rotation")
 		}
 
-		s.do(`ctl config inspect --pretty renew.sh | sed -n '/^cmp/,$p' | sed 's/--http/& --key-type ec384/' | ctl config rotate -q renew.sh
+		s.do(`ctl config inspect --pretty renew.sh | sed -n '/^domains/,$p' | sed 's/--http/& --key-type ec384/' | ctl config rotate -q renew.sh
 ctl service update -q --force renew`)
 		s.wantIssued(3)
 	})
