@@ -15,9 +15,9 @@ var developmentVersion = regexp.MustCompile(`^v0\.9\.0-0\.[0-9]{14}-[0-9a-f]{12}
 func TestMakeAndGoGiveACommitTheSameVersion(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
-	dir, program := newRepository(t, "tools/version.sh", "internal/version/version.go"), t.TempDir()+"/program"
-	write(t, dir+"/go.mod", "module example.com/program\n\ngo 1.21\n")
-	write(t, dir+"/main.go", "package main\n\nimport \"example.com/program/internal/version\"\n\nfunc main() { println(version.Version) }\n")
+	dir, program := newRepository(t, "tools/version.sh", "internal/version/version.go", "internal/lazy/lazy.go"), t.TempDir()+"/program"
+	write(t, dir+"/go.mod", "module github.com/skep-project/skep\n\ngo 1.21\n")
+	write(t, dir+"/main.go", "package main\n\nimport \"github.com/skep-project/skep/internal/version\"\n\nfunc main() { println(version.Version) }\n")
 	agreed := func() string {
 		t.Helper()
 		run(t, dir, "go", "build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", program)
