@@ -57,6 +57,6 @@ func unsavedError(unsaved []*controlv1.UnsavedUnlockKey) error {
 	return &iostreams.Error{
 		Code: iostreams.ExitPartial,
 		Err:  errors.New("these managers have not saved the unlock key, and can stay locked after a restart: " + strings.Join(reasons, "; ")),
-		Hint: `their daemons keep trying, and log the cause; check again with "ctl swarm unlock-key --check"`,
+		Hint: `a daemon with a save command keeps trying, and logs the cause; check again with "ctl swarm unlock-key --check"`,
 	}
 }

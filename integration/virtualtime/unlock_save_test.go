@@ -95,6 +95,24 @@ func TestManagersUnlockThemselvesAfterEachChangeOfTheUnlockKey(t *testing.T) {
 	})
 }
 
+func TestAManagerWithoutASaveCommandIsNamedIfAnotherHasOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.host("m1")
+		m.saveUnlockKeyToFile()
+		m.init(&modelv1.ClusterSpec{Autolock: true})
+		w := c.workers(1, m)[0]
+		m.ready(2)
+		c.awaitSavedKey(m)
+		if err := m.update(w, modelv1.Role_ROLE_MANAGER, modelv1.Availability_AVAILABILITY_ACTIVE); err != nil {
+			t.Fatal(err)
+		}
+		c.until(time.Minute, "w1 named", func() bool {
+			unsaved := m.unlockKey().GetUnsaved()
+			return len(unsaved) == 1 && unsaved[0].GetManager() == w.name && strings.Contains(unsaved[0].GetFault(), "no --unlock-save-command")
+		})
+	})
+}
+
 func TestANewAPromotedAndARestoredManagerSaveTheUnlockKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.host("m1")

@@ -71,12 +71,19 @@ func promotionFailed(in Input) bool {
 	return isPromoted(in) && in.Node.GetDescription().GetPromotionFault() != ""
 }
 
+// HasSaveCommand reports whether the daemon of n has a command that saves the unlock key. A daemon without one reports only
+// faults, which have no number.
+func HasSaveCommand(n *modelv1.Node) bool {
+	save := n.GetDescription().GetUnlockKeySave()
+	return save != nil && (save.GetNumber() != 0 || save.GetFault() == "")
+}
+
 // UnsavedUnlockKey reports whether the daemon of n has a command that saves the unlock key, and has not saved the key with the
 // number. fault is empty if the daemon has no result for that key yet. A node that is down counts only with a fault.
 func UnsavedUnlockKey(n *modelv1.Node, number uint64) (fault string, unsaved bool) {
 	save := n.GetDescription().GetUnlockKeySave()
 	switch {
-	case save == nil, save.GetNumber() == 0 && save.GetFault() != "": // a fault without a number is that of a daemon without the command
+	case !HasSaveCommand(n):
 		return "", false
 	case isDown(Input{Node: n}) || save.GetNumber() == number:
 		return save.GetFault(), save.GetFault() != ""

@@ -76,11 +76,22 @@ func (s *Server) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (
 	}, nil
 }
 
-// unsavedUnlockKeys returns the managers whose save command has not saved the current unlock key, by name.
+// unsavedUnlockKeys returns the managers that have not saved the current unlock key, by name. If any manager has a save command,
+// a manager without one counts too, because the operator has probably forgotten its flags.
 func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out []*controlv1.UnsavedUnlockKey) {
+	var managers []*modelv1.Node
 	for m := range snap.Members() {
-		n := snap.Node(idOf(m.GetNode()))
-		if fault, unsaved := nodefault.UnsavedUnlockKey(n, c.GetUnlockNumber()); unsaved && !store.IsWitness(m) {
+		if !store.IsWitness(m) {
+			managers = append(managers, snap.Node(idOf(m.GetNode())))
+		}
+	}
+	anySaves := slices.ContainsFunc(managers, nodefault.HasSaveCommand)
+	for _, n := range managers {
+		fault, unsaved := nodefault.UnsavedUnlockKey(n, c.GetUnlockNumber())
+		if anySaves && !nodefault.HasSaveCommand(n) {
+			fault, unsaved = "its daemon has no --unlock-save-command, although another manager has one", true
+		}
+		if unsaved {
 			out = append(out, &controlv1.UnsavedUnlockKey{Manager: display.NodeName(n), Fault: fault})
 		}
 	}
