@@ -147,7 +147,7 @@ func (d *deployment) newFiles() (actions []action) {
 			continue
 		}
 		if f.Declared != "" {
-			f.Data = firstData(f)
+			f = withFirstData(f)
 		}
 		object, do := filespec.Noun(f.Kind)+" "+name, func(ctx context.Context) error { return d.createFile(ctx, f) }
 		if f.Declared != "" {

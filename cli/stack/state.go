@@ -258,6 +258,8 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 		d.dropReferences(f)
 	case f.External && have == nil && f.Declared == "":
 		d.fault(f.Path, missingFile(kind, name))
+	case f.External && hasPlaceholder(have):
+		d.warn(f.Path, "secret %s still has its placeholder, because no supplier has replaced the data yet", name)
 	case f.External || have == nil:
 	case !d.owns(have.GetSpec().GetLabels()):
 		d.fault(f.Path, fmt.Errorf("%s %s exists, and is not in stack %s; to use it, replace the other settings by: external: true, name: %s", kind, name, d.Name, name))
