@@ -49,6 +49,7 @@ func allow(s *iostreams.Streams) *cli.Command {
 			}
 			s.Warnings(resp.GetWarnings())
 			user.WarnOfMissingSecrets(ctx, c, api)
+			warnOfMissingService(ctx, api, c.String("service"))
 			for _, other := range resp.GetSameClaims() {
 				s.Warn("another rule has the same claims, and its role still applies; to remove it: ctl issuer disallow " + issuer + " " + formatter.ID(other))
 			}

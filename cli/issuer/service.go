@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -57,4 +58,15 @@ func issuerAndSubject(ctx context.Context, api *conn.Conn, service string) (issu
 	}
 	api.Streams().Info("added the issuer %s for the tokens of this swarm's services", servicesIssuer)
 	return servicesIssuer, subject, nil
+}
+
+// warnOfMissingService warns if name is neither empty nor that of a service. It ignores other errors, because the rule exists already.
+func warnOfMissingService(ctx context.Context, api *conn.Conn, name string) {
+	if name == "" {
+		return
+	}
+	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: name})
+	if errdefs.IsNotFound(err) || err == nil && resp.GetService().GetService().GetSpec().GetName() != name {
+		api.Streams().Warn("no service has the name " + name + " yet; the service of a stack has the name STACK_SERVICE")
+	}
 }

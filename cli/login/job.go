@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"path/filepath"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/claims"
@@ -73,6 +75,15 @@ func (r *request) useTaskFiles(dir string) (address string, err error) {
 	}
 	r.taskToken, err = givenToken(dir, string(token))
 	return string(data), err
+}
+
+// withRuleHint replaces the hint of a refusal of the task's own token, whose usual cause is a missing rule.
+func (r *request) withRuleHint(err error) error {
+	if r.taskToken.IsZero() || !errdefs.IsPermissionDenied(err) {
+		return err
+	}
+	set, _ := claims.OfToken(string(r.taskToken.Reveal())) // givenToken has checked it
+	return &iostreams.Error{Code: iostreams.Code(err), Err: err, Hint: "if the service has no rule, an admin adds one with: ctl issuer allow --service " + set.One("service") + " --role ROLE"}
 }
 
 func jobHint(cluster id.ID) string {

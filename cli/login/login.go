@@ -168,7 +168,7 @@ func (r *request) run(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return explain(ctx, err)
+		return explain(ctx, r.withRuleHint(err))
 	}
 	who, err := contextstore.New(issued, key, time.Now())
 	if err != nil {

@@ -32,7 +32,7 @@ func TestATaskLogsInToItsOwnSwarmOnlyByARule(t *testing.T) {
 	s := newSwarm(t)
 	defer s.logOnFailure("supply_job", "direct")
 	s.do("ctl swarm update --default-userns private\n" + supplyStack + "\nctl issuer allow --service direct --role viewer")
-	s.failJob("supply_job", "no rule")
+	s.failJob("supply_job", "ctl issuer allow --service supply_job --role ROLE")
 	s.do("ctl issuer allow --service supply_job --role supplier --secret value; ctl service update -q --force supply_job")
 	s.do("ctl secret ls --format '{{.Name}} {{.Version}}'", "value 2")
 

@@ -63,7 +63,7 @@ func (r *refusal) advice() string {
 	case r.Code == "RequestTimeTooSkewed":
 		return "correct the clock of this host"
 	case r.Code == "NoSuchBucket":
-		return "create the bucket"
+		return "check the name of the bucket, and that the bucket exists"
 	case r.status == http.StatusForbidden || r.status == http.StatusUnauthorized:
 		return "check the credentials in the login, and their permissions"
 	}

@@ -70,7 +70,7 @@ func TestOnlyTheAnswerOfAStoreCountsAsSuccess(t *testing.T) {
 		{400, refusal("AuthorizationHeaderMalformed", "<Region>garage</Region>"), "set AWS_DEFAULT_REGION in the login to garage"},
 		{403, refusal("SignatureDoesNotMatch", ""), "403 SignatureDoesNotMatch; check the credentials"},
 		{403, refusal("RequestTimeTooSkewed", ""), "correct the clock"},
-		{404, refusal("NoSuchBucket", ""), "create the bucket"},
+		{404, refusal("NoSuchBucket", ""), "check the name of the bucket"},
 		{507, refusal("key s3cret", ""), "507 Insufficient Storage"},
 	} {
 		c := newClient(t, serve(t, func(w http.ResponseWriter, _ *http.Request) {
