@@ -37,6 +37,7 @@ func oldDescription() *modelv1.NodeDescription {
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
 		HostProblems: []*modelv1.HostProblem{{Check: "memory-limits", Message: "works without memory limits"}}, InputFirewall: "ufw",
 		UnlockKeySave:  &modelv1.UnlockKeySave{Number: 1, Fault: "no TPM"},
+		Images:         &modelv1.ImageInventory{Keys: []uint64{1}, Faults: []*modelv1.SpareImageFault{{Key: 2, Reason: "no room", NoRoom: true}}},
 		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
 		ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: slices.Repeat([]byte{8}, 16), Mounted: true}},
 	}
@@ -82,6 +83,7 @@ func TestNoEmptyOrOldReportOfANodeStopsItsTasks(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			want := proto.CloneOf(d)
 			want.DataAddressChosen = d.GetDataAddressChosen() && d.GetDataAddress() != "" // managers store it only with an address
+			want.Images = nil                                                             // the control API does not return them
 			if got := m.nodes()[w.name].GetNode().GetDescription(); !proto.Equal(got, want) {
 				t.Fatalf("the managers have the description %v, want %v", got, want)
 			}
