@@ -17,8 +17,8 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/control/request"
@@ -163,7 +163,9 @@ func identityWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec, old, next
 // loginWarnings returns a warning if the tasks of a service ask for a login, but cannot reach the managers. Otherwise a
 // scheduled job would show that only at its first run.
 func (a *admission) loginWarnings(t *modelv1.TaskTemplate) []string {
-	leadsOutside := func(m *modelv1.NetworkMembership) bool { return !a.tx.Network(idOf(m.GetNetwork())).GetSpec().GetInternal() }
+	leadsOutside := func(m *modelv1.NetworkMembership) bool {
+		return !a.tx.Network(idOf(m.GetNetwork())).GetSpec().GetInternal()
+	}
 	prefix := "service " + a.name + `: "ctl login" cannot reach the managers, because `
 	switch {
 	case !t.GetIdentity().GetLogin() || len(t.GetNetworks()) == 0:

@@ -89,7 +89,7 @@ func TestNoDriverGetsTheLoginForTheBackupsOfTheSwarm(t *testing.T) {
 		get(w, w.CreateSecret, `spec {name: "driver"}`, login)
 		get(w, w.CreateSecret, `spec {name: "swarm"}`, login)
 		w.must(w.volume("data", `secrets {key: "a" name: "driver"}`))
-		w.refused(try(w, w.UpdateCluster, fmt.Sprintf(bucket, "driver")), "is in use by volume data", "ctl secret create")
+		w.refused(try(w, w.UpdateCluster, fmt.Sprintf(bucket, "driver")), "is in use by volume data", "--backup-login-file")
 		get(w, w.UpdateCluster, fmt.Sprintf(bucket, "swarm"))
 		w.refused(w.volume("more", `secrets {key: "a" name: "swarm"}`), "no driver can use it", "ctl secret create")
 	})
