@@ -106,6 +106,9 @@ func shortfalls(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeRequest) (found 
 				onlyWarns: n.GetLeaveForced() || base.TeamOfService(service) != nil, needsTime: !interrupts || withTime >= minimum})
 		}
 	}
+	slices.SortFunc(found, func(a, b shortfall) int {
+		return strings.Compare(a.service.GetSpec().GetName(), b.service.GetSpec().GetName())
+	})
 	return found, nil
 }
 
@@ -120,7 +123,7 @@ func checkMinimums(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeRequest) (war
 			continue
 		}
 		refusals = append(refusals, s.String())
-		if service := s.service.GetSpec().GetName(); !s.needsTime {
+		if service := s.service.GetSpec().GetName(); !s.needsTime && hint == "" {
 			hint = fmt.Sprintf(`see "ctl explain %s"; to stop the tasks anyway, use "ctl node update" with --force`, service)
 		}
 	}

@@ -121,6 +121,27 @@ func TestAChangeOfANodeThatTakesAServiceBelowItsMinimumNeedsForce(t *testing.T) 
 	}
 }
 
+func TestARefusedDrainListsTheServicesByName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newMinimumWorld(t, 1)
+		for _, name := range []string{"c", "a", "d", "b"} {
+			req := swarmtest.Web()
+			req.Spec, req.Template = proto.CloneOf(w.View("web").GetService().GetSpec()), proto.CloneOf(w.View("web").GetTemplate())
+			req.Spec.Name = name
+			w.Create(req)
+		}
+		w.Settle(nil)
+		w.MarkDown(3, now(w.snapshot()))
+		w.wantRunning(2)
+		var want []string
+		for _, name := range []string{"a", "b", "c", "d", "web"} {
+			want = append(want, strings.Replace(oneOfThree, "web", name, 1))
+		}
+		_, err := w.updateNode(drainOf("dev02", time.Minute))
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, strings.Join(want, "; "), "ctl explain a")
+	})
+}
+
 func TestTheSecondOfTwoDrainsIsRefusedIfTheTasksHaveNoOtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newMinimumWorld(t, 1)
