@@ -30,7 +30,10 @@ bootstrap:
     synchronous_mode_strict: true
     postgresql:
       use_pg_rewind: true
-      parameters: {wal_keep_size: 256MB}
+      parameters:
+        wal_keep_size: 256MB
+        # A standby's first attempt to follow a new primary fails, and commits wait for the next one. The default is 5 s.
+        wal_retrieve_retry_interval: 1s
 
 postgresql:
   listen: 0.0.0.0:5432
