@@ -78,7 +78,11 @@ func (p *postgres) restore() {
 	p.do("ctl volume backup create pg_db-2") // the latest backup has the damage
 
 	steps := strings.Replace(p.code("run the block as a whole", "ctl volume restore=yes | ctl volume restore"), "backup=ID", "backup="+backup, 1)
-	stopped := p.do(strings.Replace(steps, "pg_db=0", "pg_db=0; date +stopped@%s", 1))
+	p.MustExit(p.admin, strings.Replace(steps, "backup="+backup, "backup=typo", 1), 1, "pg_db-2 has no backup typo")
+	p.do("ctl service ls --filter name=pg_db", "3/3")
+	// The first run ends between the removal of a pin and that of its volume.
+	stopped := p.do(strings.NewReplacer("pg_db=0", "pg_db=0; date +stopped@%s", "ctl volume rm", "exit; :").Replace(steps))
+	p.do(steps)
 	_, stopped, _ = strings.Cut(stopped, "stopped@")
 	seconds, err := strconv.ParseInt(strings.Fields(stopped)[0], 10, 64)
 	p.check(err)
@@ -94,6 +98,7 @@ func (p *postgres) replaceHost() {
 	host := p.target(p.hostWith(primary))
 	volumeOf := func(service string) string { return strings.Replace(p.taskOn(host, service), ".", "-", 1) }
 	volumes := []string{"pg_db-3=" + volumeOf("pg_db"), "pg_etcd-3=" + volumeOf("pg_etcd")}
+	p.MustExit(p.admin, p.code("Give up the two volumes", "dev03="+host), 1, host+" is not down")
 	p.cutPower(host)
 	p.awaitDown(host)
 	p.awaitWrites()
