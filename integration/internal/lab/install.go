@@ -61,7 +61,8 @@ func storedPackages(ctx context.Context, packages []string) (string, error) {
 }
 
 // installPackages unpacks the packages in the directory $1, and then does what their own scripts do. All files go to mounts of
-// the host: /usr, to which /lib and /sbin are links, becomes one first.
+// the host: /usr, to which /lib and /sbin are links, becomes one first. The entry "./" is stripped, because all hosts share that directory with
+// the machine, and tar gives each directory the mode 0700 while it works.
 const installPackages = `set -e
 for link in /bin /sbin /lib; do
 	[ -L $link ] || { echo "$link is no link to a directory in /usr" >&2; exit 1; }
@@ -73,7 +74,7 @@ fi
 cd "$1/archives"
 for package in *.deb; do
 	[ -e "$package" ] || continue # this machine has all of them
-	dpkg-deb --fsys-tarfile "$package" | tar -xC / --no-overwrite-dir --keep-directory-symlink --exclude=./var --exclude=./opt
+	dpkg-deb --fsys-tarfile "$package" | tar -xC / --strip-components=1 --no-overwrite-dir --keep-directory-symlink --exclude=./var --exclude=./opt
 done
 if [ -e /usr/sbin/xtables-nft-multi ] && ! [ -e /usr/sbin/iptables ]; then
 	for name in iptables ip6tables; do
