@@ -21,7 +21,7 @@ func (v *View[T]) Restarts(t, before *T) bool {
 // starting for FailureWindow.
 func (v *View[T]) InCrashLoop(t, before *T, now int64) bool {
 	own, previous := v.own(t), v.own(before)
-	if !v.Restarts(t, before) || !previous.endsRepeatedly() {
+	if !v.Restarts(t, before) || !previous.EndsRepeatedly() {
 		return false
 	}
 	if own.Observed != taskstate.Running {
@@ -30,9 +30,9 @@ func (v *View[T]) InCrashLoop(t, before *T, now int64) bool {
 	return now-cmp.Or(own.RanAt, own.ObservedAt) < max(minRecovery, 2*previous.runTime())
 }
 
-// endsRepeatedly reports whether the end of t follows another recent failure. The program of a service must not complete, so
+// EndsRepeatedly reports whether the end of t follows another recent failure. The program of a service must not complete, so
 // one short run that completes counts too. The memory of t has the failures, so the task history does not limit the result.
-func (t *Task) endsRepeatedly() bool {
+func (t *Task) EndsRepeatedly() bool {
 	if t.Observed == taskstate.Complete {
 		return t.Run == 0 && t.runTime() < int64(FailureWindow)
 	}

@@ -61,3 +61,32 @@ func TestTheReasonSaysWhatAnExclusiveSlotWaitsFor(t *testing.T) {
 		t.Errorf("reason %q, want the node and what the slot waits for", why)
 	}
 }
+
+// TestACrashLoopCannotKeepAnExclusiveServiceFromItsUpdate: a successor that is older than the incumbent is never released.
+func TestACrashLoopCannotKeepAnExclusiveServiceFromItsUpdate(t *testing.T) {
+	t.Parallel()
+	crashed := func(t *Task) { hasFailed(t); ranAgo(65)(t); observedAgo(60)(t) }
+	crashedAgain := func(t *Task) {
+		crashed(t)
+		t.Memory = &modelv1.SlotMemory{Failures: []*modelv1.TaskFailures{{Node: t.Node.Bytes(), Count: 1, At: t.ObservedAt - 10*second}}}
+	}
+	service := svc(1, exclusive, updating())
+	for _, tt := range []handoverCase{
+		{name: "the slot waits for its successor", svc: service,
+			tasks: []Task{newTask(1, 1, crashedAgain), newTask(3, 1, mayRun, heldSuccessor, isPreparing)}},
+		{name: "which takes over when it is prepared", svc: service, want: "1: stop 1, take 3",
+			tasks: []Task{newTask(1, 1, crashedAgain), newTask(3, 1, mayRun, heldSuccessor)}},
+		{name: "after a single crash, the task restarts", svc: service, want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, crashed), newTask(3, 1, mayRun, heldSuccessor, isPreparing)}},
+		{name: "also beside a successor that is already overtaken", svc: service, want: "1: make r1, stop 4",
+			tasks: []Task{newTask(3, 1, mayRun, heldSuccessor, isPreparing), newTask(4, 1, crashedAgain)}},
+		{name: "or that has no node", svc: service, want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, crashedAgain), newTask(3, 1, heldSuccessor, nowhere)}},
+		{name: "and in a service that is not exclusive", svc: svc(1, updating()), want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, crashedAgain), newTask(3, 1, heldSuccessor, isPreparing)}},
+		{name: "and after the loss of its node", svc: service, nodes: nodes(down), want: "1: make r1, stop 1",
+			tasks: []Task{newTask(1, 1, crashedAgain, isStarting, func(t *Task) { t.Memory.Failures[0].Count = 2 }), newTask(3, 1, mayRun, heldSuccessor, on(2), isPreparing)}},
+	} {
+		checkHandover(t, tt)
+	}
+}

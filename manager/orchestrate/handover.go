@@ -81,6 +81,7 @@ func (p *planner) handOver(s *plannedSlot, plan *SlotPlan) {
 	case p.prepared(next), next.Revision == p.nextRevision(s):
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running, Interrupted: s.interrupted()})
 		s.Incumbent, s.Successor = next, nil
+	case next.Placed() && p.restartWouldOvertake(s):
 	case !next.Placed(), !old.EndedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
 		p.restart(s, plan)
 	}
@@ -161,6 +162,13 @@ func (p *planner) overtaken(s *plannedSlot) bool {
 	old, next := s.Incumbent, s.Successor
 	return p.Service.GetSpec().GetExclusive() && old != nil && old.CreatedIndex > next.CreatedIndex &&
 		(next.Observed >= taskstate.Ready || next.Revision == p.nextRevision(s))
+}
+
+// restartWouldOvertake reports whether the incumbent of an exclusive slot is in a crash loop, and its restart would overtake the
+// successor. The slot then waits for the successor. Otherwise a program that crashes faster than a task is prepared could never be updated.
+func (p *planner) restartWouldOvertake(s *plannedSlot) bool {
+	old := s.Incumbent
+	return p.Service.GetSpec().GetExclusive() && old.EndedByItself() && old.EndsRepeatedly() && old.CreatedIndex < s.Successor.CreatedIndex
 }
 
 // abandonSuccessor evicts the successor of s.
