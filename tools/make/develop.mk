@@ -34,7 +34,9 @@ DURATION ?= 1h
 
 # The disks are mounted in a namespace of their own. A copy of the mount in another namespace would prevent the repair of a disk.
 soak: as-root lab-packages build runtime bin/soak $(PROMETHEUS) ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
+	$(call forget-pass,$@,$(filter-out 1h,$(DURATION)) $(SOAK_FLAGS))
 	@unshare --mount bin/soak -bin $(CURDIR)/bin/ctl -prometheus $(PROMETHEUS) -for $(DURATION) -seed $(SEED) $(SOAK_FLAGS)
+	$(call record-pass,$@,$(filter-out 1h,$(DURATION)) $(SOAK_FLAGS))
 
 TRIALS ?= 20
 

@@ -10,20 +10,28 @@ deb-lint: deb ## check the newest package with lintian
 	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
 
 # DEBIAN lists the releases that "make vm-test" boots. Each part is a script in integration/vm, and starts its own new machines.
-DEBIAN   ?= bookworm trixie
-VM_PARTS := package one-file programs network health csi-nfs
+ALL_DEBIAN := bookworm trixie
+DEBIAN     ?= $(ALL_DEBIAN)
+VM_PARTS   := package one-file programs network health csi-nfs
+VM_TARGETS := $(addprefix vm-test-,$(VM_PARTS) hardened old-kernel arm64)
 
 vm-test: as-root ## the Debian package and the self-contained binary on virtual machines of each release in DEBIAN, and on three other systems; vm-test-NAME runs one part (as root; not part of CI)
-	@$(MAKE) --keep-going $(addprefix vm-test-,$(VM_PARTS) hardened old-kernel arm64)
+	@$(MAKE) --keep-going $(VM_TARGETS)
 
 $(VM_PARTS:%=vm-test-%): vm-test-%: as-root $(DEBIAN:%=vm-image-%)
+	$(call forget-pass,$@,$(filter-out $(DEBIAN),$(ALL_DEBIAN)))
 	@failed=0; for release in $(DEBIAN); do echo "== $* on $$release"; $(CACHE)/vm-$$release/run.sh $* || failed=1; done; exit $$failed
+	$(call record-pass,$@,$(filter-out $(DEBIAN),$(ALL_DEBIAN)))
 
 vm-test-hardened: as-root vm-image-hardened
+	$(call forget-pass,$@)
 	@$(CACHE)/vm-hardened/run.sh hardened
+	$(call record-pass,$@)
 
 vm-test-old-kernel: as-root vm-image-bullseye
+	$(call forget-pass,$@)
 	@$(CACHE)/vm-bullseye/run.sh old-kernel
+	$(call record-pass,$@)
 
 ARM64_PACKAGES := qemu-system-aarch64=qemu-system-arm mmdebstrap=mmdebstrap depmod=kmod
 
@@ -33,7 +41,9 @@ vm-test-arm64: as-root
 	GOARCH=arm64 $(call go-containerd,build) -ldflags '-s -w' -o $(CURDIR)/bin/arm64/ $(CONTAINERD)/containerd
 	GOARCH=arm64 $(call go-shim,build) -ldflags '-s -w' -o $(CURDIR)/bin/arm64/ $(CONTAINERD)/containerd-shim-runc-v2
 	integration/vm/arm64-runc.sh $(CURDIR)/bin/arm64/runc
+	$(call forget-pass,$@)
 	$(PRODUCT) integration/vm/arm64.sh bin/arm64
+	$(call record-pass,$@)
 
 vm-image-%: VM = $(CACHE)/vm-$*
 vm-image-%: lab-packages deb one-file
@@ -52,15 +62,20 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 release-files: $(NFPM)
 	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' SHIM_TAGS='$(SHIM_TAGS)' RESTIC_TAGS='$(RESTIC_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
 
-release-record: as-root lab-packages build runtime bin/csidriver $(RCLONE) ## write what this commit, a release, offers and stores into integration/released (as root)
+release-record: as-root release-check-tests lab-packages build runtime bin/csidriver $(RCLONE) ## write what this commit, a release, offers and stores into integration/released (as root)
 	@tools/packages.sh curl=curl openssl=openssl pgrep=procps
 	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_RCLONE=$(RCLONE) SKEP_RECORD=$(CURDIR)/integration/released/testdata/$(VERSION) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/released/record
+	@PASSED=$(PASSED) tools/passed.sh check $(RELEASE_TESTS) >integration/released/testdata/$(VERSION)/passed.tsv
 
-release-check: release-check-tests release-check-deps release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its long tests, its dependencies, its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
+release-check: release-check-tests release-check-deps release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its tests, its dependencies, its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
+
+# The targets that a release needs, each with the paths after whose change it has to run again.
+comma := ,
+RELEASE_TESTS = ci=. soak=integration/cmd/soak $(VM_TARGETS:%=%=integration/vm,packaging) \
+	$(foreach part,$(LONG_PARTS),test-long-$(part)=$(subst $() ,$(comma),$(strip $($(part)_SUITES))))
 
 release-check-tests:
-	@missing='$(filter-out $(notdir $(wildcard $(PASSED)/*)),$(LONG_PARTS))'; \
-		[ -z "$$missing" ] || { echo "long tests have not passed at this commit; run: make$$(printf ' test-long-%s' $$missing)" >&2; exit 1; }
+	@PASSED=$(PASSED) tools/passed.sh check $(RELEASE_TESTS)
 
 release-check-deps: $(GOVULNCHECK) ## look for newer patch versions and known vulnerabilities (flags in DEPCHECK)
 	@tools/packages.sh $(BUILD_PACKAGES)

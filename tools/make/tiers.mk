@@ -9,6 +9,12 @@ run-phases = failed=0; $(MAKE) --keep-going $(1) || failed=1; $(TESTTABLE) -seco
 # tier does that without the results of former runs.
 tier = @rm -rf $(RESULTS); $(run-phases)
 
+# PASSED has the commit at which each target has last passed, for "make release-check". A recipe calls forget-pass before its tests, and
+# record-pass after them, with the target $(1). If $(2) is not empty, the run is only a part of the target, and changes nothing.
+PASSED ?= $(CACHE)/passed
+forget-pass = $(if $(strip $(2)),,@PASSED=$(PASSED) tools/passed.sh begin $(1))
+record-pass = $(if $(strip $(2)),,@PASSED=$(PASSED) tools/passed.sh end $(1) $(VERSION))
+
 # --- make ci ---
 
 # BASE is the commit with which "make ci" and "make changed" compare.
@@ -23,7 +29,9 @@ LAST_PHASES := race-changed quorum
 
 # The part of "make ci" after "make test", whose results it needs to find lost tests.
 ci-rest: as-root
+	$(call forget-pass,ci)
 	@$(call run-phases,phases,-check ci -long '$(LONG_PACKAGES)')
+	$(call record-pass,ci)
 
 # All that needs apt comes first, because only one process can use it at a time.
 ci-programs: packages $(DOCKER) $(PROMTOOL)
@@ -78,17 +86,15 @@ lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(par
 # The packages whose long tests a part runs.
 LONG_PACKAGES = $(UNITS) $(histories_TARGETS:%=./integration/%) $(foreach part,$(LONG_PARTS),$($(part)_SUITES))
 
-# A part that has passed with unchanged sources leaves a file here, for "make release-check".
-PASSED = $(CACHE)/passed/$(shell git rev-parse HEAD)
-
 test-long-parts: ## list the parts of test-long
 	@printf '%s\n' $(LONG_PARTS)
 
 $(LONG_PARTS:%=test-long-%): export SKEP_TEST_LONG = 1
 $(LONG_PARTS:%=test-long-%): test-long-%: as-root packages
-	@rm -f $(PASSED)/$* && tools/packages.sh rpm=rpm
+	@tools/packages.sh rpm=rpm
+	$(call forget-pass,$@,$(FAULTS))
 	$(call tier,$($*_TARGETS) $(if $($*_SUITES),long-suites PART=$*),-check long)
-	@[[ $(VERSION) == *+dirty || $$(tools/version.sh) != $(VERSION) ]] || install -D -m 0644 /dev/null $(PASSED)/$*
+	$(call record-pass,$@,$(FAULTS))
 
 test-long-%:
 	@echo 'there is no part "$*"; the parts are: $(LONG_PARTS)' >&2; exit 1
