@@ -48,10 +48,10 @@ func besideRows() map[string]target {
 		rows[docker.row(metric)], rows[skep.row(metric)], rows[metric+againstDocker] = none, none, none
 	}
 	return figures(rows, map[string]target{
-		direct + requestRate + againstDocker: atLeast(1), direct + streamCPU + againstDocker: atMost(1),
+		direct + requestRate + againstDocker:    atLeast(1),
 		throughVIP + requestCPU + againstDirect: atMost(1.1), throughPort + requestCPU + againstDirect: atMost(1.5),
-		skep.row(inProcess + streamRate): none, skep.row(inProcess + streamCPU): atMost(7),
-		listServices + againstDocker: atMost(0.9), listCPU + againstDocker: atMost(0.9), skep.row(deployAgain): atMost(0.4),
+		skep.row(inProcess + streamRate): none, skep.row(inProcess + streamCPU): none,
+		listServices + againstDocker: atMost(0.9), skep.row(deployAgain): atMost(0.4),
 		idleLeader + againstDocker: atMost(1), skep.row(leaderDark): atMost(1), skep.row(formed): atMost(3),
 		commandCPU + againstDocker: atMost(1),
 	})

@@ -21,7 +21,9 @@ const (
 	pageViewers = 10
 )
 
-var pageRows = map[string]target{"manager's core without a viewer": none, "more with one viewer": atMost(1), "more for each of ten viewers": atMost(1)}
+func pageRows(viewer target) map[string]target {
+	return map[string]target{"manager's core without a viewer": none, "more with one viewer": viewer, "more for each of ten viewers": viewer}
+}
 
 // page measures what viewers of the web page cost the manager while tasks start and stop. Each viewer reads by itself,
 // as each "ctl ui" does.

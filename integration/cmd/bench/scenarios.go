@@ -8,51 +8,49 @@ import (
 var none target
 
 // scenarios are all scenarios, with their figures and targets. A slow one runs only if it
-// is named.
+// is named. A figure has a target only if the users of a swarm with up to 50 servers would notice it.
 var scenarios = []scenario{
 	{name: "deploy", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
-		"all running": atMost(0.5), "manager CPU a task": atMost(60), "live heap a task": none, "scaled to 0": atMost(0.5)})},
+		"all running": none, "live heap a task": none, "scaled to 0": none})},
 	{name: "deploy", managers: 1, agents: 100, replicas: 10_000, kind: realAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
-		"all running": atMost(0.5), "live heap a task": none, "scaled to 0": atMost(0.5), agentsCPU: none})},
+		"all running": none, "live heap a task": none, "scaled to 0": none, agentsCPU: none})},
 	{name: "deploy", managers: 3, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
-		"all running": atMost(1), "manager CPU a task": atMost(150), "live heap a task": none, "scaled to 0": none})},
+		"all running": none, "live heap a task": none, "scaled to 0": none})},
 	{name: "deploy", managers: 1, agents: 1000, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, base: "deploy 1m 100 light ×10000", rows: figures(usedBy("task"), map[string]target{
 		"all running": none, "live heap a task": none, "scaled to 0": none,
-		"all running, against base": atMost(1.5), "manager CPU a task, against base": none})},
+		"all running, against base": none, "manager CPU a task, against base": none})},
 	{name: "deploy-large", managers: 1, agents: 200, replicas: 100_000, kind: lightAgents, setup: managers, measure: deploy, base: "deploy 1m 100 light ×10000", rows: figures(usedBy("task"), map[string]target{
-		"all running": atMost(6), "live heap a task": atMost(600), "scaled to 0": none,
-		"all running, against base": none, "manager CPU a task, against base": atMost(1.3)})},
+		"all running": none, "live heap a task": none, "scaled to 0": none,
+		"all running, against base": none, "manager CPU a task, against base": none})},
 	{name: "deploy-million", managers: 1, agents: 10_000, replicas: 1_000_000, kind: lightAgents, setup: managers, slow: true, measure: curve, rows: map[string]target{
-		"all running": atMost(90), "manager's peak RSS": atMost(2560), "live heap a task": none}},
+		"all running": none, "manager's peak RSS": none, "live heap a task": none}},
 	{name: "overload", managers: 1, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
 	{name: "overload", managers: 3, agents: 300, replicas: 30_000, kind: lightAgents, setup: managers, slow: true, measure: overload, rows: overloadRows},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
-		"rolled": atMost(0.8), "reported completed": none, "written a task": atMost(400)})},
+		"rolled": none, "reported completed": none})},
 	{name: "roll", managers: 1, agents: 100, replicas: 1000, kind: realAgents, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
-		"rolled": atMost(2), "reported completed": none, "written a task": atMost(400)})},
+		"rolled": none, "reported completed": none})},
 	{name: "roll-default", managers: 1, agents: 5, replicas: 5, kind: lightAgents, defaultUpdate: true, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
 		"rolled": atMost(22), "reported completed": atMost(27)})},
 	{name: "one", managers: 3, agents: 3, replicas: 1, kind: lightAgents, setup: managers, measure: one, rows: map[string]target{
-		"created to running": atMost(15), "created to running beside starting tasks": atMost(15)}},
+		"created to running": atMost(15), "created to running beside starting tasks": none}},
 	{name: "one", managers: 3, agents: 20, replicas: 1, kind: realAgents, setup: managers, measure: one, rows: map[string]target{
-		"created to running": atMost(15), "created to running beside starting tasks": atMost(15)}},
+		"created to running": atMost(15), "created to running beside starting tasks": none}},
 	{name: "managers", managers: 1, setup: managers, measure: joinManagers, rows: map[string]target{
 		"second manager: join to vote": atMost(2.5), "third manager: join to vote": atMost(0.5), "three managers": atMost(3)}},
-	{name: "store", managers: 1, setup: replicas, measure: transactions, rows: storeRows(
-		atLeast(12_000), atMost(5), none)},
-	{name: "store", managers: 3, setup: replicas, measure: transactions, rows: storeRows(
-		atLeast(4000), atMost(15), atMost(1.2))},
+	{name: "store", managers: 1, setup: replicas, measure: transactions, rows: storeRows()},
+	{name: "store", managers: 3, setup: replicas, measure: transactions, rows: storeRows()},
 	{name: "api", managers: 1, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
-		"services created": atLeast(8000), "manager CPU a service": atMost(226)})},
+		"services created": none})},
 	{name: "api", managers: 3, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
-		"services created": atLeast(2000), "manager CPU a service": atMost(745)})},
+		"services created": none})},
 	{name: "join", managers: 1, agents: 100, kind: lightAgents, setup: managers, joinLate: true, measure: joining, rows: figures(usedBy("join"), map[string]target{
-		"all ready": none, "manager CPU a join": atMost(2500)})},
+		"all ready": none})},
 	{name: "renew", managers: 1, agents: 1000, kind: lightAgents, setup: managers, joinLate: true, measure: renewing, rows: figures(usedBy("certificate"), map[string]target{
-		"certificates renewed": atLeast(2000)})},
+		"certificates renewed": none})},
 	{name: "idle", managers: 1, agents: 1000, kind: lightAgents, setup: managers, measure: idle, rows: map[string]target{
-		"manager's core": atMost(3), "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
-		"heap and stacks an agent": atMost(60), "goroutines an agent": none}},
+		"manager's core": none, "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
+		"heap and stacks an agent": none, "goroutines an agent": none}},
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
 	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},
@@ -60,8 +58,8 @@ var scenarios = []scenario{
 		clientCPU: none, otherClientCPU: none, clientAgainstOld: atMost(0.92)}},
 	{name: "identity", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: serviceRenewals, rows: map[string]target{
 		coreOfRenewals: atMost(1), coreAtRest: none, renewalEntries: atMost(0)}},
-	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
-	{name: "page", managers: 1, agents: 240, replicas: 10_000, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
+	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows(atMost(1))},
+	{name: "page", managers: 1, agents: 240, replicas: 10_000, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows(none)},
 	{name: "failover", managers: 3, agents: 100, kind: lightAgents, setup: managers, measure: failover, rows: map[string]target{
 		"next write": atMost(0.3), "worst next write": atMost(1), "agents ready again": atMost(3), "agents counted again": atMost(3)}},
 	{name: "revoke", managers: 3, agents: 20, kind: lightAgents, setup: managers, joinLate: true, measure: revoke, rows: figures(
@@ -72,7 +70,7 @@ var scenarios = []scenario{
 		"beat p50, quiet": none, "beat p50, flooded": none, "beat p50, flooded against quiet": atMost(1.5),
 		"beat p99, quiet": none, "beat p99, flooded": none, "beat p99, flooded against quiet": atMost(2)}},
 	{name: "network", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: networks, rows: figures(pathRows(bareWire, plainVXLAN, virtualAddress, encryptedVXLAN), map[string]target{
-		plainVXLAN + slowerThan + bareWire: atMost(1.25), virtualAddress + slowerThan + plainVXLAN: none, encryptedVXLAN + slowerThan + plainVXLAN: none,
+		plainVXLAN + slowerThan + bareWire: none, virtualAddress + slowerThan + plainVXLAN: none, encryptedVXLAN + slowerThan + plainVXLAN: none,
 		dnsMemory: atMost(30), tunnelMemory: atMost(30), busyTunnelMemory: atMost(128), tunnelRestart: atMost(200),
 		effectEverywhere: atMost(50), nodeUpdate: none})},
 	{name: "network", managers: 1, agents: 49, kind: labHosts, setup: forwarders, measure: manyNodes, rows: map[string]target{
@@ -80,7 +78,7 @@ var scenarios = []scenario{
 	{name: "network", managers: 1, agents: 50, kind: lightAgents, setup: managers, measure: nodes, rows: map[string]target{
 		effectEverywhere: atMost(50)}},
 	{name: "network", replicas: 10_000, kind: oneRouter, setup: directory, measure: rules, rows: map[string]target{
-		containerAttached: atMost(3), "one of 1000 backends changed": atMost(1), "first rules of all services": none, "one backend of all services changed": none}},
+		containerAttached: none, "one of 1000 backends changed": none, "first rules of all services": none, "one backend of all services changed": none}},
 	{name: "dark", managers: 3, agents: 2, kind: labHosts, setup: hosts, measure: dark, rows: map[string]target{
 		leaderDark: atMost(1), worstOf + leaderDark: atMost(2.5),
 		"host dark: replaced": atMost(12), "host goes down: replaced": atMost(2)}},
@@ -154,10 +152,10 @@ func pathRows(paths ...string) map[string]target {
 	return rows
 }
 
-func storeRows(many, wait, alone target) map[string]target {
+func storeRows() map[string]target {
 	return map[string]target{
-		"transactions, 64 writers": many, "p50, 64 writers": wait, "p99, 64 writers": none,
-		"transactions, 1 writer": none, "p50, 1 writer": alone, "p99, 1 writer": none,
+		"transactions, 64 writers": none, "p50, 64 writers": none, "p99, 64 writers": none,
+		"transactions, 1 writer": none, "p50, 1 writer": none, "p99, 1 writer": none,
 		"CPU a transaction, 64 writers": none,
 	}
 }

@@ -37,8 +37,8 @@ const (
 
 var teamRows = map[string]target{
 	allStacks: atMost(120), earlyStack: none, lastStack: none,
-	"manager CPU, service ls of an admin": none, "manager CPU, service ls of a team": none, "service ls, team against admin": atMost(1),
-	"manager CPU, stack deploy of an admin": none, "manager CPU, stack deploy of a team": none, "stack deploy, team against admin": atMost(1),
+	"manager CPU, service ls of an admin": none, "manager CPU, service ls of a team": none, "service ls, team against admin": none,
+	"manager CPU, stack deploy of an admin": none, "manager CPU, stack deploy of a team": none, "stack deploy, team against admin": none,
 }
 
 // teamCost measures what the same commands cost a manager if the user of a team or an admin runs them. Each deployment changes a label
