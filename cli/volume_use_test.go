@@ -50,6 +50,17 @@ func TestVolumesShowTheirDataAndItsOrigin(t *testing.T) {
 	}
 }
 
+func TestTheListOfVolumesWarnsOfEachFault(t *testing.T) {
+	t.Parallel()
+	s, run := afterARestore(t)
+	s.Volumes[0].Fault = "service shop runs on another copy"
+	for line, warns := range map[string]bool{"volume ls": true, "volume ls --size": true, "volume ls --filter node=dev02": false} {
+		if r := run(line); strings.Contains(r.Err, "volume dev01/db: service shop runs on another copy") != warns {
+			t.Errorf("%s: got %+v, want a warning: %t", line, r, warns)
+		}
+	}
+}
+
 func TestUseUndoesARestoreAndSaysWhereTheOtherDataStays(t *testing.T) {
 	t.Parallel()
 	s, run := afterARestore(t)

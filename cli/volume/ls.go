@@ -71,7 +71,7 @@ type listing struct {
 	sizes       bool
 }
 
-// printAll prints the local volumes, and then the cluster volumes.
+// printAll prints the local volumes, and then the cluster volumes. It prints a warning for each fault.
 func (l listing) printAll(ctx context.Context) error {
 	volumes, err := list(ctx, l.api.Streams(), l.api, l.filter, l.sizes)
 	if err != nil {
@@ -88,6 +88,11 @@ func (l listing) printAll(ctx context.Context) error {
 	volumes = slices.DeleteFunc(volumes, func(v *controlv1.VolumeView) bool {
 		return !l.selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(driver, len(v.GetServices()) == 0, l.filterTexts)
 	})
+	for _, v := range volumes {
+		if v.GetFault() != "" {
+			l.api.Streams().Warn("volume " + ref(v) + ": " + v.GetFault())
+		}
+	}
 	if l.sizes && l.look.Format == "" && !l.look.Quiet {
 		l.look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}\t{{.Data}}\t{{.RestoredFrom}}"
 	}
