@@ -72,13 +72,18 @@ func documented(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	for _, f := range listed {
 		ofTask := strings.Contains(f, " skep_task_") // needs a container; node/metrics compares them with the page
-		if !slices.Contains(shown, f) && !ofTask {
+		if !slices.Contains(shown, f) && !ofTask && !slices.Contains(ofRunningServices, f) {
 			ts.Fatalf("docs/reference/metrics.md lists %s, which the daemon does not export", f)
 		}
 	}
 }
 
-var docsRow = regexp.MustCompile("(?m)^\\| `(skep_[a-z_]+)(\\{[a-z,]+\\})?` \\| (gauge|counter|histogram) \\| [^|]+ \\| [^|]*\\|$")
+// ofRunningServices are exported only for a fault that needs containers or a network, which these daemons lack.
+var ofRunningServices = []family{
+	"gauge skep_cluster_withdrawn_tasks{service}", "gauge skep_cluster_loopback_tasks{service}", "gauge skep_cluster_floating_address_failing{address}",
+}
+
+var docsRow = regexp.MustCompile("(?m)^\\| `(skep_[a-z_]+)(\\{[a-z,]+\\})?` \\| (gauge|counter|histogram) \\|")
 
 func inDocs(text string) []family {
 	var out []family

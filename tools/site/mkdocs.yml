@@ -30,6 +30,7 @@ theme:
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences # fenced code inside list items
+  - sane_lists # a numbered list continues after a heading
   - toc:
       permalink: true
       toc_depth: 3
