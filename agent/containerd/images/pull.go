@@ -176,8 +176,7 @@ func (s *Store) pullOnce(ctx context.Context, progress *download, creds credenti
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(snapshotter),
 		client.WithUnpackOpts([]client.UnpackOpt{syncLayers}),
-		client.WithImageHandlerWrapper(progress.follow),
-		client.WithMaxConcurrentDownloads(3))
+		client.WithImageHandlerWrapper(func(fetch images.Handler) images.Handler { return progress.follow(limitParts(fetch)) }))
 	return err
 }
 
