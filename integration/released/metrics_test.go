@@ -92,6 +92,7 @@ func (r release) sample() func() metrics.Sample {
 	var counts stats.Counters
 	snap := r.state()
 	m := &skepmanager.Stats{Counters: counts.Read(), Objects: stats.CountObjects(snap, snap.LogTime())}
+	m.NodeFaults = stats.NodeFaults(snap, snap.LogTime(), group{}.Reachability)
 	m.Raft.Free, m.Raft.Status.Leading, m.Raft.Fsync = 1<<30, true, took.Read()
 	return func() metrics.Sample {
 		return metrics.Sample{

@@ -70,6 +70,13 @@ func (r recorder) recordOutput() {
 	r.writeTable("output/commands.tsv", rows)
 }
 
+// recordOutputWithoutDaemon writes the output of the commands that read a host or a bucket. They are not in commands.tsv, because
+// the stored swarm cannot answer them.
+func (r recorder) recordOutputWithoutDaemon() {
+	r.write("made/host-check.json", []byte(r.shell(faulty, "ctl host check --format json || [ $? = 1 ]")))
+	r.write("made/swarm-backups.txt", []byte(r.shell(leader, "ctl swarm backup ls --repository $BUCKET --login-file /tmp/bucket.env")))
+}
+
 // recordDockerAPI writes the replies to the requests of routes.tsv. In a path, $ID is the Id in the reply before.
 func (r recorder) recordDockerAPI() {
 	r.shell(leader, "ctl context serve --docker unix://"+dockerSocket+" >/dev/null 2>&1 &")

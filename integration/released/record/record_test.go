@@ -27,7 +27,16 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-const leader = "dev01"
+// Most commands run on leader. The host faulty does not pass its checks.
+const leader, faulty = "dev01", "dev06"
+
+// daemonFlags has the flags that only one daemon gets.
+var daemonFlags = map[string][]string{
+	// These commands never run. Autolock stays off, because turning it on deletes the log that the tests replay.
+	leader: {"--unlock-save-command", "cat >/tmp/unlock.key", "--unlock-command", "cat /tmp/unlock.key"},
+	// The limit leaves no room for a spare image.
+	faulty: {"--image-cleanup-above", "1"},
+}
 
 // A recorder writes the files of a swarm into dir.
 type recorder struct {
@@ -46,7 +55,7 @@ func TestRecordARelease(t *testing.T) {
 	if _, err := os.Stat(dir); err == nil {
 		t.Fatalf("%s exists: the files of a release never change", dir)
 	}
-	r := recorder{Stage: fixture.NewHostsWithoutPower(t, leader, "dev02", "dev03", "dev04", "dev05"), dir: t.TempDir()}
+	r := recorder{Stage: fixture.NewHostsWithoutPower(t, leader, "dev02", "dev03", "dev04", "dev05", faulty), dir: t.TempDir()}
 	r.Ctx, r.Patience = t.Context(), 3*time.Minute // it takes longer than a test
 	r.boot()
 	r.exports = r.exportsFor(r.serveStorage())
@@ -59,6 +68,7 @@ func TestRecordARelease(t *testing.T) {
 	r.recordDockerAPI()
 	r.follow("before-output.txt")
 	r.recordOutput()
+	r.recordOutputWithoutDaemon()
 	r.recordMetrics()
 	r.recordState()
 	r.must(os.CopyFS(dir, os.DirFS(r.dir)))
@@ -66,12 +76,12 @@ func TestRecordARelease(t *testing.T) {
 
 func (r recorder) boot() {
 	r.must(r.Hosts["dev04"].CreateDisk(4 << 30)) // a backup needs a tenth of the disk free
+	r.must(r.Hosts[faulty].CreateLogDisk(16 << 20))
 	var all errgroup.Group
-	for _, h := range r.Hosts {
-		all.Go(func() error {
-			return errors.Join(h.Boot(r.Ctx), h.StartDaemon(r.Ctx, "--offer-device", "/dev/null", "--node-generic-resource", "scanner=2",
-				"--backup-command", "cat >/dev/null", "--metrics-addr", "unix:"+metricsSocket))
-		})
+	for name, h := range r.Hosts {
+		flags := append([]string{"--offer-device", "/dev/null", "--node-generic-resource", "scanner=2",
+			"--backup-command", "cat >/dev/null", "--metrics-addr", "unix:" + metricsSocket}, daemonFlags[name]...)
+		all.Go(func() error { return errors.Join(h.Boot(r.Ctx), h.StartDaemon(r.Ctx, flags...)) })
 	}
 	r.must(all.Wait())
 	for name := range r.Hosts {
@@ -79,7 +89,7 @@ func (r recorder) boot() {
 	}
 }
 
-// serveStorage starts the storage system of the CSI driver, and a store for the backups of volumes.
+// serveStorage starts the storage system of the CSI driver, and a store for backups.
 func (r recorder) serveStorage() *lab.Store {
 	_, err := r.Lab.StartStorage(r.Ctx)
 	r.must(err)
@@ -98,6 +108,8 @@ func (r recorder) exportsFor(store *lab.Store) string {
 		"FLOATING":        r.Lab.SpareAddresses(0)[0].String(),
 		"STORE":           store.REST,
 		"STORE_LOGIN":     lab.StoreLogin,
+		"BUCKET":          store.S3 + "/swarm",
+		"BUCKET_LOGIN":    lab.S3Login,
 	} {
 		fmt.Fprintf(&out, "export %s='%s'; ", name, value)
 	}
