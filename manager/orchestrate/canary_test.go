@@ -25,6 +25,7 @@ func TestOnlyCanariesLeaveTheCurrentRevision(t *testing.T) {
 		{name: "the first slot begins", svc: two, tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: hold r2"},
 		{name: "unless it does not serve", svc: svc(2, oneCanary), tasks: []Task{newTask(1, 1, isStarting), newTask(2, 2)}, want: "2: hold r2"},
 		{name: "or another one is withdrawn", svc: svc(2, oneCanary), tasks: []Task{newTask(1, 1), newTask(2, 2, isWithdrawn)}, want: "2: hold r2"},
+		{name: "but not on a silent node", svc: svc(2, oneCanary), nodes: nodes(nil, unknown), tasks: []Task{newTask(1, 1), newTask(2, 2, isWithdrawn, on(2))}, want: "1: hold r2"},
 		{name: "a slot that was stopped for the update goes on", svc: svc(2, oneCanary, noPreparation), want: "1: make r2",
 			tasks: []Task{newTask(1, 1, shutDown, isInterrupted), newTask(2, 2)}},
 		{name: "a new slot needs no handover", svc: two, tasks: []Task{newTask(2, 2)}, want: "1: make r2"},

@@ -60,7 +60,9 @@ func (s *plannedSlot) awaitsReplacement() bool { return s.Incumbent.Live() && s.
 func (p *planner) countReplacement(s *plannedSlot) {
 	switch next := s.Successor; {
 	case next == nil:
-		p.recovering = p.recovering || !s.FailedReplacement(p.nextRevision(s))
+		if !s.FailedReplacement(p.nextRevision(s)) {
+			p.recovering = true
+		}
 	case !next.Placed():
 		p.newestUnplaced = max(p.newestUnplaced, next.CreatedIndex)
 	case !next.Withdrawn():

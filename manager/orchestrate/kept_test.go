@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -29,7 +30,11 @@ func TestAKeptTaskHasItsSlotUntilAnotherNodeHasABetterOne(t *testing.T) {
 		{name: "its successor takes no turn from them", svc: svc(2, updating()), tasks: []Task{kept, other, newTask(3, 1, heldSuccessor, nowhere)}, want: "2: hold r2"},
 		{name: "the update waits for it", svc: svc(2, updating()), tasks: []Task{kept, newTask(2, 2, on(2), updated), newTask(3, 1, heldSuccessor, nowhere)}},
 		{name: "also if it has the new revision", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, isKept, updated), newTask(2, 2, on(2), updated)}},
+		{name: "but a rollback does not wait for an older task", svc: svc(2, rollingBack), state: rollbackCompleted,
+			tasks: []Task{newTask(1, 1, isKept, revision(2)), newTask(2, 2, on(2), updated)}},
 		{name: "a drain does not end it while the minimum may need it", svc: twoOfThree(), nodes: drained, prospect: NoNode,
+			tasks: []Task{kept, other, newTask(3, 3, on(3), isWithdrawn)}, want: "1: hold r1"},
+		{name: "also if another node has room, which its pin rules out", svc: twoOfThree(), nodes: drained,
 			tasks: []Task{kept, other, newTask(3, 3, on(3), isWithdrawn)}, want: "1: hold r1"},
 		{name: "but when the other tasks are enough", svc: twoOfThree(), nodes: drained, prospect: NoNode,
 			tasks: []Task{kept, other, newTask(3, 3, on(3))}, want: "1: stop 1"},
@@ -60,6 +65,11 @@ func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
 		{name: "the task stays during the pull", svc: svc(1), nodes: lost, tasks: []Task{kept, pulls}},
 		{name: "its successor gets a mark", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, isPreparing)}, want: "1: mark 3"},
 		{name: "one plan ends it and releases the successor", svc: svc(1), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
+		{name: "also if the successor has taken the last room", svc: svc(1), nodes: lost, prospect: NoRoom, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
+		{name: "or lacks the data of the lost node", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, replacesKept, lacksData)}, want: "1: take 3, stop 1"},
+		{name: "or is outdated", svc: svc(1, updating(), proven), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
+		{name: "a paused update does not shorten the wait", svc: svc(1, pausedUpdate), nodes: lost, tasks: []Task{kept, pulls}},
+		{name: "the successor keeps its room against a later task", svc: svc(2), nodes: lost, tasks: []Task{kept, pulls, newTask(4, 2, nowhere)}},
 		{name: "the last serving task waits for that", svc: svc(2, updating(), proven), nodes: lost,
 			tasks: []Task{kept, newTask(3, 1, heldSuccessor, on(3), replacesKept, isPreparing), newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2))}},
 		{name: "also before the successor exists", svc: svc(2, updating()), nodes: lost, want: "1: hold r1",
@@ -71,10 +81,30 @@ func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
 		{name: "or was rejected", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, isRejected)}, want: "1: stop 3"},
 		{name: "or lacks its data", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
 		{name: "also in an update", svc: svc(1, updating()), tasks: []Task{back, newTask(3, 1, heldSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
+		{name: "a successor without the data takes over from a task that has stopped", svc: svc(1), want: "1: take 3",
+			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, drainSuccessor, replacesKept, lacksData)}},
 		{name: "or has no such reason", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor)}, want: "1: stop 3"},
 		{name: "a global task needs no successor", svc: svc(0, global), nodes: nodes(down, pause, pause), tasks: []Task{newTask(1, 0, isKept)}},
 	} {
 		checkHandover(t, tt)
+	}
+}
+
+func TestATaskThatHasReturnedSaysWhyItStops(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		handoverCase
+		reason string
+	}{
+		{handoverCase{name: "its successor already serves without the data"}, "node dev1 was down"},
+		{handoverCase{name: "its node is also drained", nodes: nodes(drainFor(60))}, "node dev1 is drained"},
+	} {
+		tt.svc, tt.want = svc(1, startsFirst), "1: stop 1, take 3"
+		tt.tasks = []Task{newTask(1, 1), newTask(3, 1, evacuation, replacesKept, lacksData)}
+		updates := checkHandover(t, tt.handoverCase).Slots[0].Updates
+		if !slices.ContainsFunc(updates, func(u TaskUpdate) bool { return u.Task == taskN(1) && u.Reason == tt.reason }) {
+			t.Errorf("%s: updates %+v, want the reason %q for task 1", tt.name, updates, tt.reason)
+		}
 	}
 }
 
@@ -117,10 +147,22 @@ func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 		{name: "also under start-first, it does not start", svc: svc(1, startsFirst), nodes: silent, tasks: []Task{suspect}, want: "1: hold r1"},
 		{name: "not without preparation", svc: svc(1, noPreparation), nodes: silent, tasks: []Task{suspect}},
 		{name: "not without another node", svc: svc(1), nodes: silent, tasks: []Task{suspect}, with: func(s *Situation) { s.Replaceable = func(id.ID) bool { return false } }},
+		{name: "nor if nodes cannot hold a task", svc: svc(1, startsFirst), nodes: silent, tasks: []Task{suspect}, with: func(s *Situation) { s.Holds = false }},
+		{name: "nor during an update", svc: svc(2, updating()), nodes: silent,
+			tasks: []Task{newTask(1, 1, isSilent, updated), newTask(2, 2, on(2)), newTask(4, 2, heldSuccessor, on(2), isPreparing)}},
+		{name: "the successor of a drain is not one", svc: svc(1), nodes: nodes(func(n *Node) { unknown(n); drainFor(60)(n) }), tasks: []Task{suspect, newTask(3, 1, drainSuccessor)}},
+		{name: "it waits for a node", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, drainSuccessor, nowhere)}},
+		{name: "it stays if it has taken the last room", svc: svc(1), nodes: silent, tasks: []Task{suspect, prepared}, with: noOtherNode},
+		{name: "and while both nodes are silent", svc: svc(1), nodes: nodes(unknown, unknown), tasks: []Task{suspect, prepared}},
 		{name: "it gets a mark", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, drainSuccessor)}, want: "1: mark 3"},
 		{name: "the incumbent does not stop for it", svc: svc(1), nodes: silent, tasks: []Task{suspect, prepared}},
 		{name: "a rejection is not repeated", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, awaitsLoss, isRejected, observedAgo(1))}, want: "1: stop 3"},
+		{name: "unless it is from before the silence", svc: svc(1), nodes: silent, tasks: []Task{suspect, newTask(3, 1, awaitsLoss, isRejected, observedAgo(10))}, want: "1: hold r1, stop 3"},
 		{name: "it is removed if the node returns", svc: svc(1), tasks: []Task{newTask(1, 1), prepared}, want: "1: remove 3"},
+		{name: "but a rejection stays in the history", svc: svc(1), tasks: []Task{newTask(1, 1), newTask(3, 1, awaitsLoss, isRejected)}, want: "1: stop 3"},
+		{name: "and so does a task that has taken over", svc: svc(1), nodes: nodes(drain), want: "1: stop 1",
+			tasks: []Task{newTask(1, 1, func(t *Task) { t.Reason = phrase.AwaitsLoss })}},
+		{name: "or one without a known predecessor", svc: svc(1), nodes: nodes(nil, unknown), tasks: []Task{prepared}, want: "1: make r1, stop 3"},
 		{name: "it does not override the restart delay", svc: svc(1), tasks: []Task{newTask(1, 1, observed(taskstate.Failed), observedAgo(1)), prepared}, want: "1: remove 3"},
 		{name: "it takes over when the node is down", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1, isMovable), prepared}, want: "1: take 3, stop 1"},
 		{name: "also from a task that is not kept", svc: svc(1), nodes: nodes(down), tasks: []Task{newTask(1, 1), pulls}, want: "1: take 3, stop 1"},
@@ -135,6 +177,17 @@ func TestASuccessorIsPreparedWhileTheNodeIsSilent(t *testing.T) {
 		tasks: []Task{newTask(1, 1, isMovable), newTask(3, 1, awaitsLoss, stoppedJustNow)}, want: "1: overlap r1"})
 	if got.Nodes[1] != prepared.Node {
 		t.Errorf("the overlapping successor gets node %v, want %v, which has the image", got.Nodes[1], prepared.Node)
+	}
+	for _, tt := range []handoverCase{
+		{name: "after a rejection", svc: svc(1), nodes: nodes(down), want: "1: hold r1, stop 3",
+			tasks: []Task{newTask(1, 1, isMovable), newTask(3, 1, awaitsLoss, isRejected, observedAgo(10))}},
+		{name: "after the successor of a drain", svc: svc(1), nodes: nodes(down), want: "1: hold r1",
+			tasks: []Task{newTask(1, 1, isMovable), newTask(3, 1, drainSuccessor, stoppedJustNow)}},
+		{name: "in an update", svc: svc(1, updating()), want: "1: hold r2", tasks: []Task{newTask(1, 1), newTask(3, 1, awaitsLoss, stoppedJustNow)}},
+	} {
+		if got := checkHandover(t, tt); len(got.Nodes) > 0 {
+			t.Errorf("%s: the next successor gets node %v, want the scheduler's choice", tt.name, got.Nodes[1])
+		}
 	}
 }
 

@@ -51,7 +51,7 @@ func (p *planner) maySpare(t *Task) bool {
 
 // awaitsMinimum reports whether only more available tasks can let the handover of s go on.
 func (p *planner) awaitsMinimum(s *plannedSlot) bool {
-	return p.minimum() > 0 && p.serves(s.Incumbent) && !p.maySpare(s.Incumbent) && p.stopsFirst(s)
+	return p.serves(s.Incumbent) && !p.maySpare(s.Incumbent) && p.stopsFirst(s)
 }
 
 // stopsFirst reports whether the handover of s stops the incumbent before the successor runs.
@@ -83,7 +83,7 @@ func (p *planner) mustLeave(t *Task) bool {
 
 // overdue reports whether t, which may be nil, would have been evicted if its service had no minimum.
 func (p *planner) overdue(t *Task) bool {
-	return p.mustLeave(t) && p.protects(t) && (t.Displaced || !p.awaitsSuccessor(t, p.Nodes[t.Node]))
+	return p.mustLeave(t) && (t.Displaced || !p.awaitsSuccessor(t, p.Nodes[t.Node]))
 }
 
 // evictOverdue evicts as many overdue tasks as the minimum allows. classify cannot do that, because it sees one task at a time.
@@ -106,7 +106,7 @@ func (p *planner) evictOverdue() {
 // has interrupted is not a block.
 func (p *planner) recordBlock() {
 	blocked := ""
-	if p.minimum() > 0 && p.rollout.InProgress {
+	if p.rollout.InProgress {
 		available, returning := p.countAvailable()
 		if available+returning <= p.minimum() && slices.ContainsFunc(p.wanted, p.blocksUpdate) {
 			blocked = p.describeBlock(available)
@@ -119,8 +119,7 @@ func (p *planner) recordBlock() {
 
 // blocksUpdate reports whether the update or the move of s waits for the minimum.
 func (p *planner) blocksUpdate(s *plannedSlot) bool {
-	due := s.moved != nil && s.moved == s.Incumbent || p.outdated(s) && p.updateProgress(s) != done
-	return due && p.awaitsMinimum(s)
+	return p.awaitsMinimum(s) && (s.moved == s.Incumbent || p.updateProgress(s) != done)
 }
 
 func (p *planner) describeBlock(available uint64) string {

@@ -8,6 +8,7 @@ import (
 
 func isUnresponsive(t *Task)    { t.Unresponsive = true }
 func isStuck(t *Task)           { t.Unresponsive, t.Stuck = true, true }
+func isStranded(t *Task)        { t.Stranded = true }
 func programEnded(t *Task)      { t.ProgramEnded = true }
 func writesData(t *Task)        { t.WritesData = true }
 func evacuation(t *Task)        { t.Role, t.Node = roleOverlapping, nodeN(2) }
@@ -130,6 +131,21 @@ func TestAScaleDownRemovesTheTaskThatMayHaveToLeave(t *testing.T) {
 		{name: "drained", nodes: nodes(drainForEver), tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}},
 	} {
 		tt.svc, tt.want = svc(1), "1: remove 1"
+		checkHandover(t, tt)
+	}
+}
+
+func TestAStrandedTaskServesUntilItsSuccessorRuns(t *testing.T) {
+	t.Parallel()
+	stranded := newTask(1, 1, isStranded)
+	for _, tt := range []handoverCase{
+		{name: "the successor starts first", svc: svc(1), tasks: []Task{stranded}, want: "1: overlap r1"},
+		{name: "it can have taken the last room", svc: svc(1), with: noOtherNode, tasks: []Task{stranded, newTask(3, 1, evacuation, isStarting)}},
+		{name: "it stops if it is stranded too", svc: svc(1), with: noOtherNode, want: "1: stop 3",
+			tasks: []Task{stranded, newTask(3, 1, evacuation, isStarting, isStranded)}},
+		{name: "a scale down removes a task that must stay with its data", svc: svc(1), want: "1: remove 1",
+			tasks: []Task{newTask(1, 1, isStranded, writesData), newTask(2, 2, on(2))}},
+	} {
 		checkHandover(t, tt)
 	}
 }

@@ -22,6 +22,10 @@ func TestWhenAnIncumbentStops(t *testing.T) {
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, on(2))}},
 		{name: "for a successor from before its restart", svc: svc(1, updating()), want: "1: stop 4", tasks: []Task{newTask(3, 1, heldSuccessor), newTask(4, 1)}},
 		{name: "not in a paused rollback", svc: svc(1, pausedRollback), tasks: []Task{newTask(1, 1)}},
+		{name: "without a minimum, for any successor that runs", svc: svc(2, updating(startFirst)), nodes: nodes(nil, shutsDown), want: "1: stop 1, take 3",
+			tasks: []Task{newTask(1, 1), newTask(2, 2, updated, justReleased), newTask(3, 1, overlapping, on(2))}},
+		{name: "and also beside a task on a host that shuts down", svc: svc(2, updating(), parallelism(0)), nodes: nodes(shutsDown), want: "1: stop 1; 2: stop 2",
+			tasks: []Task{newTask(1, 1), newTask(2, 2, on(2)), newTask(3, 1, heldSuccessor, on(3)), newTask(4, 2, heldSuccessor, on(3))}},
 	} {
 		checkHandover(t, tt)
 	}
@@ -65,6 +69,8 @@ func TestWhenASuccessorIsGivenUp(t *testing.T) {
 		{name: "a held one that stops delays no other", svc: svc(1, updating()), want: "1: hold r2",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, stoppedJustNow)}},
 		{name: "without a node, after the drain", svc: svc(1), want: "1: stop 3", tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, nowhere)}},
+		{name: "not for a later task without a node, in an update", svc: svc(2, updating()),
+			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, isPreparing), newTask(4, 2, updated, nowhere)}},
 		{name: "after the drain, also in an update", svc: svc(1, updating()), want: "1: stop 3", tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor)}},
 		{name: "after preparation was turned off", svc: svc(1, updating(), noPreparation), want: "1: stop 3",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, isPreparing)}},

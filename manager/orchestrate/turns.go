@@ -30,7 +30,7 @@ func (p *planner) giveTurns() {
 			p.yieldToUpdate(s)
 		case p.serves(t):
 			p.serving++
-			if p.minimum() > 0 && !p.counts(t) {
+			if !p.counts(t) {
 				p.uncounted++
 			}
 			if p.unproven(s) {
