@@ -47,7 +47,7 @@ while read -r file; do
 	tools/offline.sh) tests+=(./integration/browser) ;;
 	tools/rclone/*) tests+=(./integration/lab/backups) ;;
 	tools/cfssl/*) tests+=(./integration/cli) ;;
-	Makefile | tools/make/* | tools/changed.sh | tools/machine-packages.sh | tools/passed.sh | tools/progress.sh) tests+=(./integration/cmd/testtable) ;;
+	Makefile | tools/make/* | tools/changed.sh | tools/machine-packages.sh | tools/fuzz.sh | tools/passed.sh | tools/progress.sh) tests+=(./integration/cmd/testtable) ;;
 	tools/*) ;; # modules of their own
 	agent/guard/guardinit/testdata/*) code+=(./agent/guard/guardtest) tests+=(./agent/guard/guardinit) ;; # a program that tests build
 	*/testdata/*) tests+=("$(package_of "${file%%/testdata/*}")") ;;

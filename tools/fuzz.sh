@@ -19,7 +19,7 @@ targets() {
 # only_out_of_time OUTPUT: Go 1.26 can report the end of -fuzztime as a failure, by a race between two contexts in
 # internal/fuzz. A failure of a target has further lines, which name its input.
 only_out_of_time() {
-	[ "$(sed '1,/^--- FAIL: /d' <<<"$1")" = $'    context deadline exceeded\nFAIL' ]
+	[ "$(sed '0,/^--- FAIL: /d' <<<"$1")" = $'    context deadline exceeded\nFAIL' ]
 }
 
 packages() {

@@ -152,3 +152,14 @@ func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
 		output(t, repository, "git", "clean", "--force")
 	}
 }
+
+func TestTheEndOfTheFuzzingTimeIsNotAFailure(t *testing.T) {
+	for cause, want := range map[string]string{"context deadline exceeded": "passed", "a_test.go:1: wrong": "failed"} {
+		// Go prints the progress to standard error, so the failure is the first line of the output.
+		script := "#!/bin/sh\n[ $1 = -test.list ] && exec echo FuzzA\nprintf '%s\\n' '--- FAIL: FuzzA (3.00s)' '    " + cause + "' FAIL\nexit 1\n"
+		got := output(t, root, "sh", "-c", `printf %s "$1" >$0 && chmod +x $0 && tools/fuzz.sh within 1x $0 && printf passed || printf failed`, t.TempDir()+"/test", script)
+		if !strings.HasSuffix(got, want) {
+			t.Errorf("%s: got %q, want %s", cause, got, want)
+		}
+	}
+}
