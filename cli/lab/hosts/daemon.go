@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 )
 
@@ -32,7 +33,7 @@ func (h *Host) startDaemon(ctx context.Context, stopped bool, flags []string) er
 		return fmt.Errorf("lab: daemon of %s: %w", h.name, err)
 	}
 	defer out.Close()
-	p, err := h.start(ctx, request{Op: opSpawn, Argv: append([]string{BinDir + "/ctl", "daemon"}, flags...), Stopped: stopped}, nil, out, out)
+	p, err := h.start(ctx, request{Op: opSpawn, Argv: slices.Concat(h.DaemonWrapper, []string{BinDir + "/ctl", "daemon"}, flags), Stopped: stopped}, nil, out, out)
 	if p != nil {
 		h.daemon = p
 	}

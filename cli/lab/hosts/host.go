@@ -30,6 +30,9 @@ type Host struct {
 	OnBoot func(context.Context) error
 	// OnKill is called after the processes of the host have got SIGKILL, and before they must have ended. It may be nil.
 	OnKill func() error
+	// DaemonWrapper is a command that gets the daemon's command line as its last arguments, and must replace itself with the daemon.
+	// It may be nil.
+	DaemonWrapper []string
 
 	lab     *Lab
 	name    string

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
-	"github.com/skep-project/skep/integration/internal/lab"
 )
 
 // dataPathPort is the default UDP port of the data path, and sparePort the one that takePort moves it to.
@@ -66,23 +64,17 @@ func blockDataPath(hook string) injector {
 
 // dropPackets makes hosts drop the packets of the data path that match an expression of nftables, and returns the repair.
 func dropPackets(ctx context.Context, hosts []*cluster.Member, hook, match string) (func(context.Context) error, error) {
-	onEach := func(ctx context.Context, line string) error {
-		return each(hosts, func(m *cluster.Member) error {
-			_, err := m.Run(ctx, line)
-			return err
-		})
+	repair := func(ctx context.Context) error {
+		return each(hosts, func(m *cluster.Member) error { return m.AdmitPackets(ctx) })
 	}
-	return func(ctx context.Context) error { return onEach(ctx, "nft delete table ip wall") },
-		onEach(ctx, fmt.Sprintf("nft 'table ip wall { chain c { type filter hook %s priority 0; udp dport %d %s drop; }; }'", hook, dataPathPort, match))
+	match = fmt.Sprintf("udp dport %d %s", dataPathPort, match)
+	return repair, each(hosts, func(m *cluster.Member) error { return m.DropPackets(ctx, hook, match) })
 }
 
 // takePort moves the data path to a port that another program uses on one host.
 func takePort(n *nemesis, ctx context.Context, victims []*cluster.Member) (func(context.Context) error, error) {
-	var socket net.PacketConn
-	if err := lab.Within(victims[0].MachinePath("/proc/1/ns/net"), func() (err error) {
-		socket, err = new(net.ListenConfig).ListenPacket(ctx, "udp4", fmt.Sprint(":", sparePort))
-		return err
-	}); err != nil {
+	socket, err := victims[0].TakeUDPPort(ctx, sparePort)
+	if err != nil {
 		return nil, err
 	}
 	setPort := func(ctx context.Context, port int) error {

@@ -3,27 +3,20 @@
 package failover
 
 import (
-	"encoding/json"
-	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
-	"github.com/skep-project/skep/integration/internal/guide"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/integration/internal/patroni"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
-const (
-	page    = "../../../docs/how-to/postgresql-ha.md"
-	example = "../../../examples/postgresql-ha"
-	// members are the services with pinned volumes.
-	members = "pg_db pg_etcd"
-)
+// members are the services with pinned volumes.
+const members = "pg_db pg_etcd"
 
-// The roles of the members, as "patronictl list" prints them.
-const primary, standby, replica = "Leader", "Sync Standby", "Replica"
+// The roles of the members.
+const primary, standby, replica = patroni.Primary, patroni.Standby, patroni.Replica
 
 // postgres is the stack of the guide, with a client on each host.
 type postgres struct{ *swarm }
@@ -32,14 +25,13 @@ type postgres struct{ *swarm }
 func newPostgres(tb testing.TB) *postgres {
 	tb.Helper()
 	image := testenv.Built(tb, "SKEP_PATRONI")
-	p := &postgres{newSwarm(tb, example)}
+	p := &postgres{newSwarm(tb, patroni.Example)}
 	defer func() {
 		if tb.Failed() {
 			p.logState()
 		}
 	}()
-	// Two entrypoints give the versions different digests. Both only run their arguments.
-	p.check(p.Lab.PushRootFS(p.Ctx, image, "/usr/bin/env", "example/postgres-ha:1"), p.Lab.PushRootFS(p.Ctx, image, "/bin/env", "example/postgres-ha:2"))
+	p.check(patroni.PushImages(p.Ctx, p.Lab, image))
 
 	p.typed("and deploy it there")
 	p.do(p.code("ask Patroni"), primary)
@@ -61,12 +53,12 @@ func (p *postgres) createBackupJobs() {
 	p.typed("## Back up", "s3:s3.example.com/backups="+store.S3, "@hourly='"+fixture.DistantSchedule()+"'")
 }
 
-// code returns the block of the guide after words. See [guide.Code] for the changes.
+// code returns the block of the guide after words. See [patroni.Code] for the changes.
 func (p *postgres) code(words string, changes ...string) string {
 	p.Helper()
-	code, err := guide.Code(page, words, changes...)
+	code, err := patroni.Code(words, changes...)
 	p.check(err)
-	return strings.ReplaceAll(code, "registry.example.com/", "example/")
+	return code
 }
 
 // typed runs a block of the guide, and returns the last line of its output.
@@ -85,26 +77,14 @@ func (p *postgres) exec() string {
 // tasksByRole returns the task that has each role, once each role has a running member.
 func (p *postgres) tasksByRole() (tasks map[string]string) {
 	p.Helper()
-	list := p.exec() + "patronictl list --format json"
+	list := p.exec() + patroni.ListMembers
 	p.await(func() error {
 		out, err := p.output(list)
 		if err != nil {
 			return err
 		}
-		var all []struct{ Member, Role, State string }
-		if err := json.Unmarshal([]byte(out), &all); err != nil {
-			return fmt.Errorf("%q: %w", out, err)
-		}
-		tasks = map[string]string{}
-		for _, m := range all {
-			if m.State == "running" || m.State == "streaming" {
-				tasks[m.Role] = "pg_db." + strings.TrimPrefix(m.Member, "db")
-			}
-		}
-		if slices.Contains([]string{tasks[primary], tasks[standby], tasks[replica]}, "") {
-			return fmt.Errorf("got the members %s, want a running one in each role", out)
-		}
-		return nil
+		tasks, err = patroni.TasksByRole(out)
+		return err
 	})
 	return tasks
 }
@@ -119,7 +99,7 @@ func (p *postgres) awaitComplete() {
 	p.Helper()
 	p.awaitOutput("ctl service ls --format '{{.Name}} {{.Replicas}}' | grep -E '^(app|pg_db|pg_etcd|pg_proxy) '", 4, " 3/3")
 	// A task that has just failed still counts, until it has missed three checks.
-	p.awaitOutput(p.exec()+`psql service=primary -Atc 'SELECT state FROM pg_stat_replication'`, 2, "streaming")
+	p.awaitOutput(p.exec()+patroni.ListStandbys, 2, "streaming")
 	p.tasksByRole()
 }
 

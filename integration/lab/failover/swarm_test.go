@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/integration/internal/patroni"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -168,14 +169,13 @@ func (s *swarm) powerOn(names ...string) {
 // hostOf returns the node of a task such as "pg_db.2".
 func (s *swarm) hostOf(task string) string {
 	s.Helper()
-	service, _, _ := strings.Cut(task, ".")
-	return s.do(`ctl service ps -f desired-state=running --format '{{.Name}} {{.Node}}' ` + service + ` | sed -n 's/^` + task + ` //p' | grep .`)
+	return s.do(patroni.HostOf(task))
 }
 
 // taskOn returns the task of a service on a host, such as "pg_db.2".
 func (s *swarm) taskOn(host, service string) string {
 	s.Helper()
-	return s.do(`ctl service ps -f desired-state=running --format '{{.Name}} {{.Node}}' ` + service + ` | sed -n 's/ ` + host + `$//p' | grep .`)
+	return s.do(patroni.TaskOn(host, service))
 }
 
 // taskIDs returns the ids of the tasks that are meant to run.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/guide"
+	"github.com/skep-project/skep/integration/internal/hostsetup"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/testenv"
 )
@@ -23,12 +24,9 @@ type firewalldStage struct {
 
 func TestFirewalld1WorksWithoutManualSteps(t *testing.T) {
 	s := firewalldStage{newFirewallStage(t), func(s *firewallStage) {
-		// The files of the package would replace the configuration of the last boot.
-		s.node("[ ! -e /etc/firewalld ] || cp -a /etc/firewalld /tmp/")
-		if err := s.Hosts["m1"].Install(s.Ctx, "firewalld"); err != nil {
+		if err := hostsetup.InstallFirewalld(s.Ctx, s.Hosts["m1"]); err != nil {
 			s.Fatal(err)
 		}
-		s.node("[ ! -e /tmp/firewalld ] || cp -a /tmp/firewalld /etc/; mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork")
 	}}
 	s.install(s.firewallStage)
 	if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {

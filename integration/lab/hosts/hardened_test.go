@@ -3,11 +3,13 @@
 package hosts
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/integration/internal/hostsetup"
 	"github.com/skep-project/skep/integration/internal/lab"
 )
 
@@ -19,12 +21,11 @@ func TestMain(m *testing.M) {
 func TestContainersWithoutRootWorkOnAHardenedHost(t *testing.T) {
 	s := fixture.NewHosts(t, "m1")
 	s.Patience = time.Minute
-	if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {
+	h := s.Hosts["m1"]
+	if err := errors.Join(h.StopDaemon(s.Ctx), hostsetup.Configure(s.Ctx, s.Lab, h, hostsetup.Noexec, hostsetup.Umask), h.StartDaemon(s.Ctx)); err != nil {
 		t.Fatal(err)
 	}
-	s.Must("m1", "mount -o remount,bind,noexec,nosuid,nodev /var/lib/skep && mount -o remount,noexec /tmp && mount -o remount,hidepid=2 /proc")
-	s.Must("m1", "umask 077; setsid -f ctl daemon >/tmp/daemon.log 2>&1 </dev/null")
-	s.Until("m1", "cat /tmp/daemon.log", "daemon is ready")
+	s.Until("m1", "ctl info", "Swarm: inactive")
 	s.Must("m1", "ctl swarm init && ctl network create shop && echo hidden | ctl secret create password -")
 	s.Must("m1", "ctl service create -q --no-resolve-image --name web --network shop --health-tcp 80 "+
 		"alpine sh -c 'mkdir /www && echo served >/www/page && exec httpd -f -h /www'")

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skep-project/skep/integration/internal/patroni"
 )
 
 const (
@@ -17,6 +19,11 @@ const (
 	replaceLimit, sickLimit = 45 * time.Second, 90 * time.Second
 	// These limit the time without a database: after a power cut and a drain with a cluster volume, and after a loss with a restore.
 	failoverLimit, moveLimit, restoreLimit = 30 * time.Second, 15 * time.Second, time.Minute
+	// These limit the time without a replicated database: until Patroni's lock of 20 s has expired and the roles have changed, and
+	// until the clients of a proxy on a lost host have connected to another one.
+	patroniLimit, proxyLimit = 40 * time.Second, 10 * time.Second
+	// verdictLimit is the time after which "ctl explain" names a fault of a node that still sends heartbeats.
+	verdictLimit = 30 * time.Second
 	// keyChangeLimit is how long packets between hosts can be lost when two of them change their keys at once.
 	keyChangeLimit = 2 * time.Second
 	// sessionLimit is the time in which the database ends the sessions of a dead host, which frees their locks.
@@ -25,39 +32,60 @@ const (
 	recoveryLimit = time.Minute
 )
 
-// The roles that a host can have.
-const database, address, leader = "database", "address", "leader"
+// The roles that a host can have. In a replicated database, "database" is the primary, and "standby" the member that commits wait for.
+const database, standby, address, leader = "database", "standby", "address", "leader"
 
 // A fault harms the swarm, checks that "ctl explain" names the cause, and does what the operator must do.
 type fault struct {
 	name string
 	run  func(*trial)
+	// prepare runs before the test counts failed requests. It may be nil.
+	prepare func(*trial)
 }
 
-func allFaults() []fault {
-	once := []fault{{"root", rotateRoot}, {"certificate", renewCertificate}, {"bad-version", deployBadVersion}, {"canary", deployCanary}, {"lost", loseDatabaseHost}}
-	return slices.Concat(once, onEachHost("power", losePower), onEachHost("drain", drainAndReboot), onEachHost("disk", hangDisk))
+func allFaults(v variant, seed uint64) []fault {
+	hook := []string{"input", "output"}[seed%2]
+	all := []fault{
+		{name: "root", run: rotateRoot}, {name: "canary", run: deployCanary}, {name: "lost", run: loseDatabaseHost},
+		{name: "blocked-" + hook, run: func(t *trial) { blockDataPath(t, hook) }}, {name: "pair", run: breakPair}, {name: "port-taken", run: takePort},
+		{name: "log-disk", run: hangLogDisk},
+		{name: "clone", run: startClone, prepare: func(t *trial) { t.takeSnapshot(t.after(t.databaseHost())) }},
+		{name: "snapshot", run: revertDisk, prepare: func(t *trial) { t.takeSnapshot(t.databaseHost()) }},
+	}
+	if v == replicated { // each fault takes longer, so leave out some repetitions, and the faults that do not affect the database
+		return slices.Concat(all, onHosts(2, "power", losePower), onHosts(2, "drain", drainAndReboot), onHosts(1, "disk", hangDisk))
+	}
+	return slices.Concat(all, onHosts(2, "power", losePower), onHosts(3, "drain", drainAndReboot), onHosts(2, "disk", hangDisk),
+		[]fault{{name: "certificate", run: renewCertificate}, {name: "bad-version", run: deployBadVersion}, {name: "loopback", run: deployLoopbackVersion}})
 }
 
-// onEachHost returns a fault for each host. The first one to run hits the database, which could otherwise evade all by its moves.
-func onEachHost(name string, run func(*trial, string)) []fault {
-	next := -1
-	return slices.Repeat([]fault{{name, func(t *trial) {
-		if next < 0 {
-			next = slices.Index(t.nodes, t.do(nodesOf("shop_db")))
+// onHosts returns a fault n times. The first one to run hits the database, which could otherwise evade all by its moves. The second
+// one hits a host without the database, and in a replicated database the standby. A third one hits the next host.
+func onHosts(n int, name string, run func(*trial, string)) []fault {
+	var hit []string
+	return slices.Repeat([]fault{{name: name, run: func(t *trial) {
+		host := t.databaseHost()
+		switch {
+		case len(hit) == 1 && t.variant == replicated:
+			host = t.hostWith(patroni.Standby)
+		case len(hit) == 1:
+			host = t.after(host)
+		case len(hit) > 1:
+			host = t.after(hit[len(hit)-1])
 		}
-		host := t.nodes[next%len(t.nodes)]
-		next++
+		hit = append(hit, host)
 		run(t, t.choose(host))
-	}}}, 3)
+	}}}, n)
 }
 
 // choose records the roles of the host that gets the fault, and returns that host.
 func (t *trial) choose(host string) string {
 	t.avoid(host)
+	t.host, t.roles = host, nil
 	node := t.do("ctl node ls --format '{{.ManagerStatus}} {{.FloatingAddresses}}' --filter name=" + host)
 	for role, has := range map[string]bool{
-		database: t.do(nodesOf("shop_db")) == host, address: strings.Contains(node, t.address()), leader: strings.Contains(node, "Leader"),
+		database: t.databaseHost() == host, standby: t.variant == replicated && t.hostWith(patroni.Standby) == host,
+		address: strings.Contains(node, t.address()), leader: strings.Contains(node, "Leader"),
 	} {
 		if has {
 			t.roles = append(t.roles, role)
@@ -69,31 +97,53 @@ func (t *trial) choose(host string) string {
 
 func (t *trial) had(role string) bool { return slices.Contains(t.roles, role) }
 
+// hadData reports whether the host with the fault had the database or one of its members.
+func (t *trial) hadData() bool { return t.had(database) || t.variant == replicated }
+
 // awaitDatabase waits for a database that was on the host with the fault, and allows the failures of orders until then,
 // but for no longer than limit.
 func (t *trial) awaitDatabase(since time.Time, limit time.Duration) {
 	t.Helper()
-	if t.had(database) {
+	if t.hadData() {
 		t.awaitOrders()
-		t.dbOutage = span{since, since.Add(min(limit, time.Since(since)))}
+		t.dbOutages = append(t.dbOutages, span{since, since.Add(min(limit, time.Since(since)))})
+	}
+}
+
+// awaitFailover is awaitDatabase for one that continues without the host with the fault. It does nothing for a pinned volume.
+func (t *trial) awaitFailover(since time.Time) {
+	t.Helper()
+	switch {
+	case t.variant == clusterVolume:
+		t.awaitDatabase(since, failoverLimit)
+	case t.variant == replicated && (t.had(database) || t.had(standby)):
+		t.awaitDatabase(since, patroniLimit)
+	case t.variant == replicated:
+		t.awaitDatabase(since, proxyLimit)
 	}
 }
 
 // awaitMovedDatabase is awaitDatabase for one that serves until its successor is prepared, however long that takes.
 func (t *trial) awaitMovedDatabase() {
 	t.Helper()
-	if t.had(database) {
+	if t.hadData() {
 		t.awaitOrders()
 		last := t.client.lastFailure()
-		t.dbOutage = span{last.Add(-moveLimit), last}
+		t.dbOutages = append(t.dbOutages, span{last.Add(-moveLimit), last})
 	}
 }
 
-// awaitPinnedDatabase is awaitDatabase for one that had to wait for its host, which is now repaired.
+// awaitRepairedDatabase is awaitDatabase for one that had to wait for its host, which is now repaired.
+func (t *trial) awaitRepairedDatabase(since time.Time) {
+	t.Helper()
+	t.awaitDatabase(since, time.Since(since)+recoveryLimit)
+}
+
+// awaitPinnedDatabase is awaitRepairedDatabase for a fault that only a database on a pinned volume has to wait for.
 func (t *trial) awaitPinnedDatabase(since time.Time) {
 	t.Helper()
-	if !t.failover {
-		t.awaitDatabase(since, time.Since(since)+recoveryLimit)
+	if t.variant == pinned {
+		t.awaitRepairedDatabase(since)
 	}
 }
 
@@ -112,14 +162,13 @@ func (t *trial) cutPower(host string) (at time.Time) {
 	t.Logf("%s has lost its power at %s", host, at.Format("15:04:05.000"))
 	t.awaitTakeover(host, at)
 	t.prints(replaceLimit, "ctl explain", host, "down")
-	if !t.had(database) { // a live replica closes a connection that is idle for 2 s
+	if !t.hadData() { // a live replica closes a connection that is idle for 2 s
 		t.prints(sessionLimit-time.Since(at), `ctl exec shop_db.1 psql -U postgres -tAc "SELECT '<' || count(*) || '>' FROM pg_stat_activity `+
 			`WHERE client_addr IS NOT NULL AND state_change < now() - interval '5 s'"`, "<0>")
 	}
 	t.awaitReplicas(replaceLimit-time.Since(at), host)
-	if t.failover {
-		t.awaitDatabase(at, failoverLimit)
-	} else if t.had(database) {
+	t.awaitFailover(at)
+	if t.variant == pinned && t.had(database) {
 		t.prints(replaceLimit, "ctl explain shop_db", host, "shop_data")
 	}
 	return at
@@ -130,13 +179,19 @@ func (t *trial) cutPower(host string) (at time.Time) {
 // and the simulations in agent/network limit the time.
 func (t *trial) awaitTakeover(host string, cut time.Time) {
 	t.Helper()
-	t.within(recoveryLimit, func() error { return t.client.pagesArriveSince(cut) })
-	t.outage = span{cut, time.Now()}
+	t.awaitPages(cut)
 	if status := t.do("ctl node ls --format '{{.Status}}' --filter name=" + host); strings.Contains(status, "Down") {
 		t.Errorf("pages arrive only after the managers have declared %s down, want a takeover before that", host)
 	}
 	_, _, gap := t.client.count(pages)
 	t.Logf("the longest time without a page is %v", gap)
+}
+
+// awaitPages waits until pages arrive again, and allows failures until then.
+func (t *trial) awaitPages(since time.Time) {
+	t.Helper()
+	t.within(recoveryLimit, func() error { return t.client.pagesArriveSince(since) })
+	t.outages = append(t.outages, span{since, time.Now()})
 }
 
 func losePower(t *trial, host string) {
@@ -151,7 +206,7 @@ func drainAndReboot(t *trial, host string) {
 	warnings := t.do("ctl node update --availability drain " + host + " 2>&1")
 	t.allowHandover(at)
 	t.do("ctl explain "+host, "drained")
-	if t.failover {
+	if t.variant != pinned {
 		t.awaitMovedDatabase()
 	} else if t.had(database) && !strings.Contains(warnings, "shop_db") {
 		t.Errorf("the drain has printed %q, want a warning that shop_db stops", warnings)
@@ -163,14 +218,14 @@ func drainAndReboot(t *trial, host string) {
 }
 
 // hangDisk stalls the disk with the state, the images and the local volumes. A database on a cluster volume must continue.
-// On the first host without the database, the application also crashes.
+// A replicated database fails over when the operator switches the host off. On a host without the database, the application also crashes.
 func hangDisk(t *trial, host string) {
-	task := "ctl service ps -q -f desired-state=running shop_db"
+	task := "ctl service ps -q -f desired-state=running " + t.databaseService() + " | sort"
 	before, at := t.do(task), time.Now()
 	t.check(t.Hosts[host].StallDisk())
-	if !t.crashed && !t.had(database) {
+	if !t.had(database) {
 		t.check(t.Hosts[host].KillAll(t.Ctx, "shop"))
-		t.crashed, t.roles, t.outage = true, append(t.roles, "crash"), span{at, time.Now().Add(endedLimit)}
+		t.roles, t.outages = append(t.roles, "crash"), append(t.outages, span{at, time.Now().Add(endedLimit)})
 	}
 	t.awaitReplicas(sickLimit, host)
 	t.allowHandover(at)
@@ -182,31 +237,46 @@ func hangDisk(t *trial, host string) {
 	if after := t.do(task); after != before {
 		t.Errorf("the database has the tasks %q, want still %q, which can write", after, before)
 	}
+	if t.variant == replicated {
+		t.check(t.Hosts[host].Kill())
+		t.awaitDatabase(at, time.Since(at)+patroniLimit)
+		t.powerOn(host)
+		return
+	}
 	t.check(t.Hosts[host].ReleaseDisk())
 	t.awaitPinnedDatabase(at)
 }
 
 func loseDatabaseHost(t *trial) {
-	host := t.choose(t.do(nodesOf("shop_db")))
+	host := t.choose(t.databaseHost())
+	if t.variant == replicated {
+		t.replaceMember(host)
+	} else {
+		t.replaceDatabaseHost(host)
+	}
+	t.do("ctl service update -q --force proxy_renew") // the job needs no change
+	t.awaitAlert(alertLimit, "SkepDaemonDown", "instance", host+":9323")
+	t.replaceTarget(host, spare)
+}
+
+// replaceDatabaseHost follows the runbook "A node is down".
+func (t *trial) replaceDatabaseHost(host string) {
 	saved := time.Now()
-	if !t.failover {
+	if t.variant == pinned {
 		t.do("ctl volume backup create shop_data")
 		t.awaitOrders()
 	}
 	at := t.cutPower(host)
-	if !t.failover {
+	if t.variant == pinned {
 		t.do("yes | " + t.codeIn(nodeDownPage, "### Restore a pinned volume from its backup", "--to dev03=--to "+t.admin, "off dev02=off "+host))
-		t.unsaved = span{saved, t.outage.to}
+		t.unsaved = span{saved, t.outages[0].to}
 		t.awaitDatabase(at, restoreLimit)
 	}
 	t.join(spare, t.typedFrom(nodeDownPage, t.admin, "### Remove a manager", "dev02="+host))
 	t.nodes[slices.Index(t.nodes, host)] = spare
-	t.do("ctl service update -q --force proxy_renew") // the job needs no change
-	if !t.failover {
+	if t.variant == pinned {
 		t.do("ctl volume backup create shop_data")
 	}
-	t.awaitAlert(alertLimit, "SkepDaemonDown", "instance", host+":9323")
-	t.replaceTarget(host, spare)
 }
 
 // rotateRoot begins the rotation that the schedule would begin after a month. It waits for the team's user.
@@ -262,6 +332,14 @@ func renewCertificate(t *trial) {
 func deployBadVersion(t *trial) {
 	before, _ := t.sample()
 	t.MustExit(desk, prelude+t.code("## Deploy a new version", "shop:2=shop:bad"), 1)
+	t.prints(recoveryLimit, "ctl explain shop_web", "rolled back")
+	t.wantVersions(before...)
+}
+
+// deployLoopbackVersion deploys a program that passes its health check on loopback, and that no client can reach.
+func deployLoopbackVersion(t *trial) {
+	before, _ := t.sample()
+	t.MustExit(desk, prelude+t.code("## Deploy a new version", "shop:2=loopback:2"), 1, "answers only on loopback")
 	t.prints(recoveryLimit, "ctl explain shop_web", "rolled back")
 	t.wantVersions(before...)
 }

@@ -3,6 +3,7 @@
 package production
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/fixture"
 	"github.com/skep-project/skep/integration/internal/guide"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/integration/internal/patroni"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -27,15 +29,18 @@ const (
 	// The runbooks continue the guide.
 	nodeDownPage     = guides + "node-down.md"
 	allHostsLostPage = guides + "all-hosts-lost.md"
+	managerPage      = guides + "replace-a-manager.md"
+	availabilityPage = guides + "../concepts/high-availability.md"
 )
 
 // newSwarm creates all that the guide needs. The hosts of the swarm are still off.
-func newSwarm(t *testing.T, failover bool) *swarm {
+func newSwarm(t *testing.T, v variant, seed uint64) *swarm {
 	t.Helper()
 	testenv.Need(t, "curl", "openssl", "age-keygen")
 	traefik, lego := testenv.Built(t, "SKEP_TRAEFIK"), testenv.Built(t, "SKEP_LEGO")
-	s := &swarm{failover: failover, nodes: []string{"dev01", "dev02", "dev03"}, admin: "dev01"}
-	s.Stage = fixture.NewHostsWithoutPower(t, slices.Concat(s.nodes, []string{spare, desk, lastResort})...)
+	s := &swarm{variant: v, dataPort: defaultDataPort, nodes: []string{"dev01", "dev02", "dev03"}, admin: "dev01"}
+	s.Stage = fixture.NewHostsWithoutPower(t, slices.Concat(s.nodes, []string{spare, desk, lastResort, twin})...)
+	s.chooseSetups(seed)
 	s.Ctx, s.Patience = t.Context(), 5*time.Minute
 	var err error
 	s.store, err = s.Lab.StartStore(s.Ctx)
@@ -52,9 +57,23 @@ func newSwarm(t *testing.T, failover bool) *swarm {
 	s.prepareDesk()
 	acmeRoot := s.startPebble()
 	s.PushExample(source, "example/shop")
-	s.check(s.Lab.PushImages(s.Ctx, "postgres"), s.Lab.PushProgram(s.Ctx, "/bin/true", "", "example/shop:bad"),
+	s.pushLoopbackVersion()
+	if v == replicated {
+		s.check(patroni.PushImages(s.Ctx, s.Lab, testenv.Built(t, "SKEP_PATRONI")))
+	} else {
+		s.check(s.Lab.PushImages(s.Ctx, "postgres"))
+	}
+	s.check(s.Lab.PushProgram(s.Ctx, "/bin/true", "", "example/shop:bad"),
 		s.Lab.PushProgram(s.Ctx, traefik, "", "library/traefik:v3"), s.Lab.PushProgram(s.Ctx, lego, acmeRoot, "goacme/lego:v4.9.1"))
 	return s
+}
+
+// pushLoopbackVersion builds the application with the mistake that it listens only on loopback.
+func (s *swarm) pushLoopbackVersion() {
+	program, err := os.ReadFile(source + "/main.go")
+	dir := s.TempDir()
+	s.check(err, os.WriteFile(dir+"/main.go", bytes.Replace(program, []byte(`":8080"`), []byte(`"127.0.0.1:8080"`), 1), 0o600))
+	s.PushExample(dir, "example/loopback")
 }
 
 // address returns the floating address.
@@ -122,24 +141,29 @@ func (s *swarm) typedFrom(path, host, words string, changes ...string) string {
 func (s *swarm) followGuide() {
 	s.typed(desk, "## Create the keys")
 	s.install(s.admin)
-	token := s.typed(s.admin, "create the swarm", "PUBLIC_KEY="+s.on(desk, "age-keygen -y ~/swarm.key"))
+	token := s.typed(s.admin, "create the swarm", s.advertise(s.admin, "swarm init"), "PUBLIC_KEY="+s.on(desk, "age-keygen -y ~/swarm.key"))
 	for _, host := range s.nodes[1:] {
 		s.join(host, token)
 	}
 	s.typed(s.admin, "## Serve HTTPS")
 	s.typed(s.admin, "## Deploy as a team")
 	s.copyTo(desk, "shop.ctx", s.Hosts[s.admin].MachinePath(folder+"/shop.ctx"))
-	if s.failover {
+	switch s.variant {
+	case pinned:
+	case clusterVolume:
 		s.createClusterVolume()
+	case replicated:
+		s.deployReplicatedDatabase()
 	}
 	s.typed(desk, "and deploy there")
-	if !s.failover {
+	if s.variant == pinned {
 		s.typed(s.admin, "## Back up")
 	}
 	s.typed(desk, "## Get alerts")
 	s.startPrometheus()
 	s.checkSwarmBackup()
 	s.checkFindings()
+	s.checkFirewalls()
 	s.on(desk, "ctl explain", "All services are running")
 	s.editRoutes()
 	s.do("ctl swarm unlock-key --rotate -q >/dev/null") // each manager must still unlock itself after its power cut
@@ -187,10 +211,14 @@ func TestTheExampleSealsTheUnlockKeyAsTheTestedRecipeDoes(t *testing.T) {
 	}
 }
 
+// The sizes of the two disks of a host.
+const diskBytes, logDiskBytes = 6 << 30, 512 << 20
+
 // install boots an empty host, and gives it the folder and the settings.
 func (s *swarm) install(host string) {
 	h := s.Hosts[host]
-	s.check(h.CreateDisk(4<<30), h.Boot(s.Ctx))
+	s.check(h.CreateDisk(diskBytes), h.CreateLogDisk(logDiskBytes))
+	s.boot(host)
 	s.check(os.CopyFS(h.MachinePath(folder), os.DirFS(s.Hosts[desk].MachinePath(folder))))
 	s.typed(host, "## Form the swarm", " && systemctl restart skep=")
 	s.startDaemon(host)
@@ -218,13 +246,21 @@ func (s *swarm) createClusterVolume() {
 func (s *swarm) checkFindings() {
 	text, err := os.ReadFile(page)
 	s.check(err)
+	findings := []string{"open-ports:proxy_traefik"} // because the hosts have firewalls
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+[:\\w]*)` \\|").FindAllStringSubmatch(string(text), -1) {
+		switch aboutDatabase := row[1] == "node-loss:shop_db"; {
+		case aboutDatabase && s.variant == clusterVolume:
+			findings = append(findings, "csi-drivers")
+		case aboutDatabase && s.variant == replicated:
+			findings = append(findings, "node-loss", "volume-backups:pg_etcd-1", "volume-backups:pg_etcd-2", "volume-backups:pg_etcd-3")
+		default:
+			findings = append(findings, row[1])
+		}
+	}
 	var names []string
 	accept := "ctl swarm check"
-	for _, row := range regexp.MustCompile("(?m)^\\| `(([a-z-]+)[:\\w]*)` \\|").FindAllStringSubmatch(string(text), -1) {
-		finding, name := row[1], row[2]
-		if s.failover && name == "node-loss" {
-			finding, name = "csi-drivers", "csi-drivers"
-		}
+	for _, finding := range findings {
+		name, _, _ := strings.Cut(finding, ":")
 		names, accept = append(names, name+" ("), accept+" --skip "+finding
 	}
 	s.MustExit(s.admin, s.code("## Check the swarm"), 1, names...)
@@ -240,7 +276,7 @@ func (s *swarm) checkSwarmBackup() {
 
 // downloadSwarmBackup puts the newest backup of the swarm into the folder of the desk.
 func (s *swarm) downloadSwarmBackup() {
-	s.on(desk, "rm -f swarm.backup\n"+s.codeIn(allHostsLostPage, "### Download the backup"), "shop_db", "proxy_renew")
+	s.on(desk, "rm -f swarm.backup\n"+s.codeIn(allHostsLostPage, "### Download the backup"), s.databaseService(), "proxy_renew")
 }
 
 // copyTo copies a file of the machine into the folder of a host.

@@ -14,7 +14,9 @@ import (
 
 	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/integration/internal/hostsetup"
 	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/integration/internal/patroni"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -25,24 +27,34 @@ func TestMain(m *testing.M) {
 
 const (
 	// desk is outside the swarm. It has the client, the team's context and the ACME server. spare replaces a lost host,
-	// and lastResort all hosts.
-	desk, spare, lastResort = "desk", "dev04", "new01"
+	// and lastResort all hosts. twin boots from a copy of another host's disk.
+	desk, spare, lastResort, twin = "desk", "dev04", "new01", "twin"
 	// source is the folder of the example, and folder its copy on a host, which outlasts a power cut.
 	source, folder = "../../../examples/production", hosts.HostDir + "/production"
 	// prelude keeps files and contexts out of the home directory, which lab hosts share with the machine.
 	prelude = "set -e; cd " + folder + "; export HOME=/tmp XDG_CONFIG_HOME=/tmp PATH=/tmp/bin:$PATH; "
 )
 
+// A variant is one way to run the database.
+type variant int
+
+const (
+	pinned        variant = iota // one task on a pinned volume, with backups
+	clusterVolume                // one task on a cluster volume with --failover
+	replicated                   // three members under Patroni
+)
+
 // A swarm is the three managers of the guide, with the machines around them.
 type swarm struct {
 	*fixture.Stage
-	failover bool     // the database is on a cluster volume
-	nodes    []string // the hosts of the swarm
-	admin    string   // the node that runs commands; a fault is on another one
+	variant  variant
+	setups   map[string]hostsetup.Setup // by host
+	dataPort int                        // the UDP port of the data path
+	nodes    []string                   // the hosts of the swarm
+	admin    string                     // the node that runs commands; a fault is on another one
 	store    *lab.Store
 	values   *strings.Replacer // replaces the example values of the guide and its files
 	client   *client
-	crashed  bool // a program has ended on a hung disk
 }
 
 func (s *swarm) check(errs ...error) {
@@ -108,14 +120,12 @@ func (s *swarm) startDaemon(host string) {
 
 func (s *swarm) powerOn(host string) {
 	s.Helper()
-	s.check(s.Hosts[host].Boot(s.Ctx))
+	s.boot(host)
 	s.startDaemon(host)
 }
 
 // avoid lets another host run the commands.
-func (s *swarm) avoid(host string) {
-	s.admin = s.nodes[(slices.Index(s.nodes, host)+1)%len(s.nodes)]
-}
+func (s *swarm) avoid(host string) { s.admin = s.after(host) }
 
 // nodesOf returns a command that prints the node of each running task of a service.
 func nodesOf(service string) string {
@@ -132,7 +142,12 @@ func (s *swarm) awaitReplicas(limit time.Duration, without string) {
 func (s *swarm) makeWhole() {
 	s.Helper()
 	s.prints(recoveryLimit, "ctl node ls | grep -cE 'Ready +Active +(Leader|Reachable)'", "3\n")
-	s.prints(recoveryLimit, nodesOf("proxy_traefik shop_web shop_db")+" | wc -l", "7\n")
+	s.prints(recoveryLimit, nodesOf("proxy_traefik shop_web")+" | wc -l", "6\n")
+	if s.variant == replicated {
+		s.awaitMembers()
+	} else {
+		s.prints(recoveryLimit, nodesOf("shop_db")+" | wc -l", "1\n")
+	}
 	s.within(recoveryLimit, func() error { // a node that has just booted is ready before its containerd is
 		s.do("ctl service balance") // "--balance auto" would wait for ten minutes
 		for _, service := range []string{"proxy_traefik", "shop_web"} {
@@ -145,12 +160,42 @@ func (s *swarm) makeWhole() {
 	s.prints(recoveryLimit, "ctl explain", "All services are running")
 }
 
+// databaseService returns the service that has the data.
+func (s *swarm) databaseService() string {
+	if s.variant == replicated {
+		return "pg_db"
+	}
+	return "shop_db"
+}
+
+// databaseHost returns the host of the database, or of its primary.
+func (s *swarm) databaseHost() string {
+	s.Helper()
+	if s.variant == replicated {
+		return s.hostWith(patroni.Primary)
+	}
+	return s.do(nodesOf("shop_db"))
+}
+
+// after returns the node that follows a host in the list of nodes.
+func (s *swarm) after(host string) string {
+	return s.nodes[(slices.Index(s.nodes, host)+1)%len(s.nodes)]
+}
+
+// taskIDs returns the ids of the tasks of the proxy, the application and the database that are meant to run.
+func (s *swarm) taskIDs() string {
+	s.Helper()
+	return s.do("ctl service ps -q -f desired-state=running proxy_traefik shop_web " + s.databaseService() + " | sort")
+}
+
 // logOnFailure adds what an operator would look at to the log of a failed test. The caller defers it.
 func (s *swarm) logOnFailure() {
 	if s.Failed() {
 		for _, host := range s.nodes { // "go test -artifacts" keeps these files
 			s.check(os.WriteFile(filepath.Join(s.ArtifactDir(), host+".log"), []byte(s.Hosts[host].LogTail(8<<20)), 0o600))
 		}
+		logs, _ := s.Hosts[s.admin].Shell(s.Ctx, "for s in $(ctl service ls -q); do timeout 5 ctl service logs -t $s 2>&1; done") // of the hosts that answer
+		s.check(os.WriteFile(filepath.Join(s.ArtifactDir(), "services.log"), []byte(logs.Stdout), 0o600))
 		s.Run(s.admin, "ctl node ls; ctl explain; ctl volume ls; for s in $(ctl service ls -q); do ctl service ps --no-trunc $s; timeout 5 ctl service logs --tail 5 $s; done")
 	}
 }

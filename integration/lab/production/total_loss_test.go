@@ -15,7 +15,7 @@ func (s *swarm) loseAllHosts() {
 	s.copyTo(s.admin, "swarm.key", s.Hosts[desk].MachinePath("/tmp/swarm.key"))
 	s.downloadSwarmBackup()
 	s.copyTo(s.admin, "swarm.backup", s.Hosts[desk].MachinePath(folder+"/swarm.backup"))
-	s.typedFrom(allHostsLostPage, s.admin, "## 4. Restore the swarm")
+	s.typedFrom(allHostsLostPage, s.admin, "## 4. Restore the swarm", s.advertise(s.admin, "swarm restore"))
 	s.typedFrom(allHostsLostPage, s.admin, "### Resume the backups of the swarm")
 	s.prints(recoveryLimit, "ctl node ls | grep -c Down", "3\n")
 	former := s.do("ctl volume ls | grep -w shop_data | grep -o 'dev0.' | head -1")
@@ -27,6 +27,7 @@ func (s *swarm) loseAllHosts() {
 	if lost, err := s.client.takeLost(); len(lost) > 0 || err != nil {
 		s.Errorf("after the loss of all hosts, %d saved rows are missing: %v", len(lost), err)
 	}
+	s.admitOwnContainers(s.admin)
 	s.do("ctl service update -q --force proxy_renew") // the job needs no change
 	s.do("ctl volume backup create shop_data")
 }

@@ -5,13 +5,11 @@ package sick
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/cluster"
-	"github.com/skep-project/skep/integration/internal/lab"
 	"github.com/skep-project/skep/internal/testenv"
 )
 
@@ -57,11 +55,8 @@ func TestANodeWithoutTasksWhosePortIsTakenIsUnreachable(t *testing.T) {
 	t.Parallel()
 	s := newSwarm(t, setup{replicas: 1})
 	idle := s.Others(s.sick)[1]
-	var vpn net.PacketConn
-	s.must(lab.Within(idle.MachinePath("/proc/1/ns/net"), func() (err error) {
-		vpn, err = net.ListenPacket("udp4", ":41820")
-		return err
-	}))
+	vpn, err := idle.TakeUDPPort(s.Context(), 41820)
+	s.must(err)
 	defer vpn.Close()
 	s.ctl("swarm update --data-path-port 41820")
 	s.explains(time.Now(), idle.Name()+": "+unreachable, "another program uses UDP port 41820")
@@ -84,16 +79,14 @@ func TestPacketLossMovesNoTask(t *testing.T) {
 // drop makes a host drop the arriving packets that match an expression of nft.
 func (s *swarm) drop(m *cluster.Member, match string) {
 	s.Helper()
-	_, err := m.Run(s.Context(), "nft 'table ip wall { chain in { type filter hook input priority 0; "+match+" drop; }; }'")
-	s.must(err)
+	s.must(m.DropPackets(s.Context(), "input", match))
 }
 
 func (s *swarm) dropOnSick(match string) { s.drop(s.sick, match) }
 
 func (s *swarm) repairSick() {
 	s.Helper()
-	_, err := s.sick.Run(s.Context(), "nft delete table ip wall")
-	s.must(err)
+	s.must(s.sick.AdmitPackets(s.Context()))
 	s.within("the fault ends", time.Now(), recoveryLimit, s.hasNoFault)
 }
 
