@@ -29,6 +29,7 @@ func TestPostgreSQLKeepsEachConfirmedRow(t *testing.T) {
 	p.createBackupJobs()
 	p.runEvents(t, p, []event{
 		{"logins", p.checkLogins, noPause},
+		{"stale-lock", p.checkStaleLock, noPause},
 		{"backup", p.backUp, noPause},
 		{"restore", p.restore, restartPause},
 		{"lost-host", p.replaceHost, failoverPause},
@@ -52,6 +53,12 @@ func (p *postgres) checkLogins() {
 	for _, role := range []string{"postgres", "replicator"} {
 		p.MustExit(p.admin, `ctl service run app sh -c 'psql "$DATABASE_URL&user=`+role+`" -c "SELECT 1"'`, 2, "certificate authentication failed")
 	}
+}
+
+// checkStaleLock checks the repair of Patroni in the Dockerfile. In a real partition, the outcome depends on a race.
+func (p *postgres) checkStaleLock() {
+	run := "ctl exec -i " + p.taskOn(p.admin, "pg_db") + " python3 - <" + p.Share(p.admin, "testdata/stale_lock.py")
+	p.do(run, "renews its own lock: True", "takes the lock of its successor: False")
 }
 
 // backUp saves each member, and checks that "ctl swarm check" then misses only the backups that the guide names.
