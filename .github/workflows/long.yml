@@ -54,7 +54,7 @@ jobs:
         with:
           cache: debian
           save: "false" # a cache for each part would evict that of "make ci"
-      - if: matrix.part == 'clients' || matrix.part == 'cluster-volumes' || matrix.part == 'production'
+      - if: matrix.part == 'clients' || matrix.part == 'cluster-volumes' || startsWith(matrix.part, 'production')
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -51,9 +51,9 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 
 # --- make test-long ---
 
-LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production failover lab
+LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production production-replicated failover lab
 
-# A part runs its targets, and then its suites on lab hosts, one at a time.
+# A part runs its targets, and then its suites on lab hosts, one at a time. Parts that share a suite select their tests with flags.
 race_TARGETS         := unit-code
 race-machine_TARGETS := unit-machine
 fuzz_TARGETS         := conditions fuzz FUZZTIME=3s
@@ -77,6 +77,10 @@ cluster-volumes_TARGETS := fuse-packages $(WEED)
 cluster-volumes_SUITES  := ./integration/lab/clustervolumes
 production_TARGETS   := backup-packages $(TRAEFIK) $(LEGO) $(PEBBLE) $(PROMETHEUS) $(PROMTOOL)
 production_SUITES    := ./integration/lab/production
+production_FLAGS     := -skip OnAReplicatedDatabase
+production-replicated_TARGETS := $(production_TARGETS) $(PATRONI)
+production-replicated_SUITES  := $(production_SUITES)
+production-replicated_FLAGS   := -run OnAReplicatedDatabase
 failover_TARGETS     := $(PATRONI)
 failover_SUITES      := ./integration/lab/failover
 # Each other suite that has long tests.
@@ -100,9 +104,9 @@ test-long-%:
 	@echo 'there is no part "$*"; the parts are: $(LONG_PARTS)' >&2; exit 1
 
 long-suites: lab-programs
-	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_SUITES))
+	$(call phase,long tests on lab hosts,$(call golab,long) -p 1 $($(PART)_FLAGS) $($(PART)_SUITES))
 
-lab-long: $(addprefix test-long-,histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production failover lab) ## the parts of test-long with whole nodes (as root)
+lab-long: $(addprefix test-long-,histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production production-replicated failover lab) ## the parts of test-long with whole nodes (as root)
 
 # --- make changed ---
 
