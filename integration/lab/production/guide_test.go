@@ -246,7 +246,7 @@ func (s *swarm) createClusterVolume() {
 func (s *swarm) checkFindings() {
 	text, err := os.ReadFile(page)
 	s.check(err)
-	findings := []string{"open-ports:proxy_traefik"} // because the hosts have firewalls
+	var findings []string
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+[:\\w]*)` \\|").FindAllStringSubmatch(string(text), -1) {
 		switch aboutDatabase := row[1] == "node-loss:shop_db"; {
 		case aboutDatabase && s.variant == clusterVolume:
