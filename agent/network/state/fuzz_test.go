@@ -1,12 +1,14 @@
 package state_test
 
 import (
+	"strconv"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/network/names"
 	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/id"
@@ -45,7 +47,10 @@ func FuzzState(f *testing.F) {
 		}
 		o := (&plan.Basis{State: s, Attached: attached, Key: networktest.Key(1), Underlay: testUnderlay}).Plan().IPv4
 		for e, value := range o.Router.Elements {
-			checkText(t, e.Key+value)
+			if e.Key != strconv.Quote(overlay.VXLANLink) { // the only name, and a constant
+				checkText(t, e.Key)
+			}
+			checkText(t, value)
 		}
 		names.List{}.Update(s, func(task id.ID) string { return task.String() })
 	})
