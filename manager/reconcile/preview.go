@@ -143,13 +143,16 @@ func (p *Preview) NextStep(service id.ID) time.Time {
 	return orchestrate.Plan(p.round.plannerOf(service).situation(&outcome{})).Wake
 }
 
-// Predecessor returns the task before t in its slot, or nil.
+// Predecessor returns the task before t in its slot, or nil. It skips successors that were given up, because t has not replaced them.
 func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
 		if o == t {
 			return before
 		}
-		before = o
+		isSuccessor := o.Held() || o.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING
+		if !isSuccessor || o.HoldsReplica() || failedItself(o) {
+			before = o
+		}
 	}
 	return nil
 }

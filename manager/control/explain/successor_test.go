@@ -198,6 +198,19 @@ func TestExplainNamesASuccessorThatIsOlderThanTheRestartedTask(t *testing.T) {
 	w.wantAnswer("web", "web.1: the old task serves, and its successor waits", "the old task runs on dev01")
 }
 
+func TestASuccessorThatWasGivenUpIsNotTheReplacedTask(t *testing.T) {
+	t.Parallel()
+	w := newHandoverWorld(t, 3)
+	x := w.Create(web())
+	w.TaskWithRole(10, x, 1, 1, modelv1.TaskRole_TASK_ROLE_INCUMBENT, taskstate.Running)
+	w.TaskWithRole(11, x, 1, 2, modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Ready)
+	for task, reason := range map[byte]string{10: "node dev01 is down", 11: "prepared in case a silent node does not return"} {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: num(task).Bytes(), Desired: taskstate.Shutdown, Reason: &reason}}})
+	}
+	w.TaskWithRole(12, x, 1, 3, modelv1.TaskRole_TASK_ROLE_INCUMBENT, taskstate.Running)
+	w.wantAnswer("web.1", "in place of another task: node dev01 is down")
+}
+
 func TestExplainNamesTheConstraintOfAGlobalServiceWithoutANode(t *testing.T) {
 	t.Parallel()
 	w, req := newHandoverWorld(t, 1), web()
