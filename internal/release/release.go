@@ -52,8 +52,8 @@ type Release struct {
 	sums  map[string]string // by the name of the file
 }
 
-// Locate returns the folder or URL for a folder, a URL, "latest" or a version. A folder wins over a version of the same name.
-// version is empty unless the place has to have that version.
+// Locate returns the folder or URL for a folder, a URL, "latest" or a version, with or without its "v". A folder wins over a
+// version of the same name. version is empty unless the place has to have that version.
 func Locate(name string) (place, version string) {
 	switch _, err := os.Stat(name); {
 	case err == nil:
@@ -62,6 +62,8 @@ func Locate(name string) (place, version string) {
 		return Published + "/latest/download", ""
 	case IsVersion(name):
 		return Published + "/download/" + name, name
+	case IsVersion("v" + name):
+		return Published + "/download/v" + name, "v" + name
 	}
 	return name, ""
 }

@@ -175,6 +175,7 @@ func TestNamesLeadToPlaces(t *testing.T) {
 	os.Mkdir("v0.3.0", 0o700)
 	for name, want := range map[string][2]string{
 		"v0.1.0": {Published + "/download/v0.1.0", "v0.1.0"}, "latest": {Published + "/latest/download"},
+		"0.1.0": {Published + "/download/v0.1.0", "v0.1.0"}, "0.1": {"0.1"},
 		"v0.3.0": {"v0.3.0"}, "v0.1": {"v0.1"}, "v0.1.0-4-g7fa45f0": {"v0.1.0-4-g7fa45f0"}, "https://mirror.example/skep": {"https://mirror.example/skep"},
 	} {
 		if place, version := Locate(name); [2]string{place, version} != want {
