@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # passed.sh keeps the commit at which each part of a release's tests has last passed, in one file per part below the folder $PASSED.
 #
+#   passed.sh sources                  prints the current commit, or nothing if a file differs from it
 #   passed.sh begin PART               forgets the earlier result, so that a failure replaces a success
-#   passed.sh end PART VERSION         records the current commit, if the sources are clean and still have the version that was tested
+#   passed.sh end PART COMMIT          records the commit that "sources" has printed before the build, if it still prints that one
 #   passed.sh check PART[=PATH,...]... prints the commit of each part, and fails if one of them has to run again
 #
 # A part need not run again after each fix. Its result counts until the version, a dependency or one of its paths changes. The path "."
@@ -13,6 +14,11 @@ dependencies=(go.mod tools/runtime tools/restic/go.mod tools/verify/go.mod)
 
 # version_at COMMIT prints the release that the commit is, or that it leads to.
 version_at() { git show "$1:internal/version/VERSION" | sed 's/-0$//'; }
+
+sources() {
+	local changes
+	if changes=$(git status --porcelain --untracked-files=normal 2>/dev/null) && [ -z "$changes" ]; then git rev-parse HEAD; fi
+}
 
 # objection COMMIT PATH... prints why a result from the commit does not count, or nothing.
 objection() {
@@ -48,12 +54,13 @@ check() {
 }
 
 case ${1-} in
+sources) sources ;;
 begin) rm -f "$PASSED/$2" ;;
 end)
-	if [[ $3 != *+dirty && $("$(dirname "$0")/version.sh") == "$3" ]] && commit=$(git rev-parse HEAD 2>/dev/null); then
-		mkdir -p "$PASSED" && echo "$commit" >"$PASSED/$2"
+	if [[ -n ${3-} && $(sources) == "$3" ]]; then
+		mkdir -p "$PASSED" && echo "$3" >"$PASSED/$2"
 	fi
 	;;
 check) shift && check "$@" ;;
-*) echo 'usage: PASSED=FOLDER passed.sh begin PART | end PART VERSION | check PART[=PATH,...]...' >&2 && exit 2 ;;
+*) echo 'usage: PASSED=FOLDER passed.sh sources | begin PART | end PART COMMIT | check PART[=PATH,...]...' >&2 && exit 2 ;;
 esac

@@ -23,4 +23,4 @@ jobs:
         with:
           cache: debian
           save: "false"
-      - run: make release-check-deps DEPCHECK=-require-db
+      - run: make release-check-deps

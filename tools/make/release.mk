@@ -69,17 +69,18 @@ release-record: as-root release-check-tests lab-packages build runtime bin/csidr
 
 release-check: release-check-tests release-check-deps release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its tests, its dependencies, its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
 
-# The targets that a release needs, each with the paths after whose change it has to run again.
+# The targets that a release needs, each with the paths after whose change it has to run again. A release does not
+# need vm-test-csi-nfs, which skips its tests unless you supply the image of the driver.
 comma := ,
-RELEASE_TESTS = ci=. soak=integration/cmd/soak $(VM_TARGETS:%=%=integration/vm,packaging) \
-	$(foreach part,$(LONG_PARTS),test-long-$(part)=$(subst $() ,$(comma),$(strip $($(part)_SUITES))))
+RELEASE_TESTS = ci=. soak=integration/cmd/soak $(patsubst %,%=integration/vm$(comma)packaging,$(filter-out vm-test-csi-nfs,$(VM_TARGETS))) \
+	$(foreach part,$(LONG_PARTS),test-long-$(part)=$(subst $() ,$(comma),$(strip $($(part)_SUITES) $($(part)_INPUTS))))
 
 release-check-tests:
 	@PASSED=$(PASSED) tools/passed.sh check $(RELEASE_TESTS)
 
 release-check-deps: $(GOVULNCHECK) ## look for newer patch versions and known vulnerabilities (flags in DEPCHECK)
 	@tools/packages.sh $(BUILD_PACKAGES)
-	$(PRODUCT) $(GO) run ./integration/cmd/depcheck -govulncheck $(GOVULNCHECK) -runtime-tags '$(RUNTIME_TAGS)' $(DEPCHECK)
+	$(PRODUCT) $(GO) run ./integration/cmd/depcheck -govulncheck $(GOVULNCHECK) -runtime-tags '$(RUNTIME_TAGS)' -require-db $(DEPCHECK)
 
 release-check-root:
 	@tools/packages.sh npm=npm jq=jq

@@ -11,9 +11,12 @@ tier = @rm -rf $(RESULTS); $(run-phases)
 
 # PASSED has the commit at which each target has last passed, for "make release-check". A recipe calls forget-pass before its tests, and
 # record-pass after them, with the target $(1). If $(2) is not empty, the run is only a part of the target, and changes nothing.
-PASSED ?= $(CACHE)/passed
-forget-pass = $(if $(strip $(2)),,@PASSED=$(PASSED) tools/passed.sh begin $(1))
-record-pass = $(if $(strip $(2)),,@PASSED=$(PASSED) tools/passed.sh end $(1) $(VERSION))
+PASSED  ?= $(CACHE)/passed
+SOURCES := $(shell tools/passed.sh sources)
+forget-pass = $(if $(strip $(2) $(NARROWED)),,@PASSED=$(PASSED) tools/passed.sh begin $(1))
+record-pass = $(if $(strip $(2) $(NARROWED)),,@PASSED=$(PASSED) tools/passed.sh end $(1) $(SOURCES))
+# NARROWED is not empty if make ignores errors, or if the environment selects only some tests or one seed.
+NARROWED = $(findstring i,$(firstword -$(MAKEFLAGS))) $(filter -run% -skip% -short% -test.%,$(GOFLAGS)) $(SKEP_SIM_SEED)
 
 # --- make ci ---
 
@@ -54,10 +57,12 @@ race-changed: $(GOTESTSUM) ## the quick tests of the packages whose files differ
 LONG_PARTS := race race-machine fuzz histories faults networks hosts upgrade clients ctl-machine programs backups cluster-volumes production production-replicated failover lab
 
 # A part runs its targets, and then its suites on lab hosts, one at a time. Parts that share a suite select their tests with flags.
+# Its inputs are further folders that only this part tests.
 race_TARGETS         := unit-code
 race-machine_TARGETS := unit-machine
 fuzz_TARGETS         := conditions fuzz FUZZTIME=3s
 histories_TARGETS    := sim virtualtime
+histories_INPUTS     := integration/sim integration/virtualtime
 faults_TARGETS       := soak-short bench-short cross
 faults_SUITES        := ./integration/lab/quorum ./integration/lab/membership ./integration/security
 networks_SUITES      := ./integration/lab/networks
@@ -77,12 +82,15 @@ cluster-volumes_TARGETS := fuse-packages $(WEED)
 cluster-volumes_SUITES  := ./integration/lab/clustervolumes
 production_TARGETS   := backup-packages $(TRAEFIK) $(LEGO) $(PEBBLE) $(PROMETHEUS) $(PROMTOOL)
 production_SUITES    := ./integration/lab/production
+production_INPUTS    := examples/production
 production_FLAGS     := -skip OnAReplicatedDatabase
 production-replicated_TARGETS := $(production_TARGETS) $(PATRONI)
 production-replicated_SUITES  := $(production_SUITES)
+production-replicated_INPUTS  := $(production_INPUTS) examples/postgresql-ha
 production-replicated_FLAGS   := -run OnAReplicatedDatabase
 failover_TARGETS     := $(PATRONI)
 failover_SUITES      := ./integration/lab/failover
+failover_INPUTS      := examples/postgresql-ha
 # Each other suite that has long tests.
 lab_SUITES = $(filter-out $(foreach part,$(filter-out lab,$(LONG_PARTS)),$($(part)_SUITES)), \
 	$(sort $(patsubst %/,%,$(dir $(shell grep -lE 'testenv\.(Is)?Long\b' $(LAB_SUITES:%=%/*.go))))))
@@ -97,7 +105,7 @@ $(LONG_PARTS:%=test-long-%): export SKEP_TEST_LONG = 1
 $(LONG_PARTS:%=test-long-%): test-long-%: as-root packages
 	@tools/packages.sh rpm=rpm
 	$(call forget-pass,$@,$(FAULTS))
-	$(call tier,$($*_TARGETS) $(if $($*_SUITES),long-suites PART=$*),-check long)
+	$(call tier,$($*_TARGETS) $(if $($*_SUITES),long-suites PART=$*),-check long -long '$($*_SUITES)')
 	$(call record-pass,$@,$(FAULTS))
 
 test-long-%:

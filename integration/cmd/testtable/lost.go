@@ -46,13 +46,26 @@ func checkCI(repository fs.FS, r results, longPackages []string) error {
 // only under Wine.
 func isClaimOfLongTier(t test) bool { return t.pkg == "integration/lab/windows" }
 
-// checkLongPart returns an error that names each test that a part of the last tier has skipped.
-func checkLongPart(repository fs.FS, r results) error {
+// checkLongPart returns an error that names each test that a part of the last tier has skipped, and each of its suites
+// without a test that has run.
+func checkLongPart(repository fs.FS, r results, suites []string) error {
 	excepted, err := readExceptions(repository)
 	if err != nil {
 		return err
 	}
-	return report(unexplainedSkips(r, excepted, nil))
+	lost := unexplainedSkips(r, excepted, nil)
+	tested := map[string]bool{}
+	for t := range r.outcomes {
+		if r.ran(t) {
+			tested["./"+t.pkg] = true
+		}
+	}
+	for _, suite := range suites {
+		if !tested[suite] {
+			lost = append(lost, suite+": no test of this suite has run")
+		}
+	}
+	return report(lost)
 }
 
 // unexplainedSkips describes the skipped tests, except the excepted ones and the long ones of longPackages.

@@ -69,9 +69,25 @@ func TestCIFailsForATestThatNoTierRuns(t *testing.T) {
 	}
 }
 
+func TestEachSuiteOfALongPartRunsATest(t *testing.T) {
+	err := checkLongPart(repositoryWith(""), resultsOf(t, "pass TestA"), []string{"./ca", "./node"})
+	if got := fmt.Sprint(err); !strings.Contains(got, "lost tests (1)") || !strings.Contains(got, "./node: no test") {
+		t.Errorf("error %v, want one for ./node", err)
+	}
+}
+
+func TestCIFailsAfterAFailedPhaseOfMakeTest(t *testing.T) {
+	if err := checkPhases([]phase{{name: "quick"}, {name: "lint"}}); err != nil {
+		t.Error(err)
+	}
+	if err := checkPhases([]phase{{name: "quick (FAILED)"}, {name: "lint"}}); !strings.Contains(fmt.Sprint(err), `"quick" has failed`) {
+		t.Errorf("error %v, want the failed phase", err)
+	}
+}
+
 func TestALongPartMaySkipOnlyListedTests(t *testing.T) {
 	for line, wantLost := range map[string]bool{"pass TestA": false, "skip TestListed no": false, "skip TestA no": true, "skip TestA " + testenv.LongReason: true} {
-		if err := checkLongPart(repositoryWith("ca TestListed an image"), resultsOf(t, line)); (err != nil) != wantLost {
+		if err := checkLongPart(repositoryWith("ca TestListed an image"), resultsOf(t, line), nil); (err != nil) != wantLost {
 			t.Errorf("%s: error %v, want one: %t", line, err, wantLost)
 		}
 	}

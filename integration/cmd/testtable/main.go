@@ -6,6 +6,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -16,7 +17,7 @@ import (
 func main() {
 	seconds := flag.Int("seconds", 0, "the duration of the run")
 	tier := flag.String("check", "", "look for lost tests after this `tier`: ci, or long for one of its parts")
-	long := flag.String("long", "", "the `packages` whose long tests make test-long runs, as ./DIR with spaces between them")
+	long := flag.String("long", "", "the `packages` whose long tests make test-long or this part of it runs, as ./DIR with spaces between them")
 	flag.Parse()
 	if flag.NArg() != 1 || *tier != "" && *tier != "ci" && *tier != "long" {
 		fmt.Fprintln(os.Stderr, "usage: testtable [FLAGS] DIR")
@@ -43,9 +44,9 @@ func run(dir fs.FS, seconds int, tier string, longPackages []string) error {
 	}
 	switch tier {
 	case "ci":
-		return checkCI(os.DirFS("."), r, longPackages)
+		return errors.Join(checkPhases(phases), checkCI(os.DirFS("."), r, longPackages))
 	case "long":
-		return checkLongPart(os.DirFS("."), r)
+		return checkLongPart(os.DirFS("."), r, longPackages)
 	}
 	return nil
 }

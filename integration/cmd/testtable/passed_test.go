@@ -35,7 +35,7 @@ func (h history) commit(file, content string) {
 	h.sh("mkdir -p $(dirname " + file + ") && echo " + content + " >" + file + " && git add . && git -c user.name=a -c user.email=a@example.org commit -m change")
 }
 
-func (h history) pass() { h.sh("passed.sh begin long && passed.sh end long $(version.sh)") }
+func (h history) pass() { h.sh("passed.sh begin long && passed.sh end long $(passed.sh sources)") }
 
 func TestWhichResultsCountForARelease(t *testing.T) {
 	for _, tt := range []struct {
@@ -51,8 +51,9 @@ func TestWhichResultsCountForARelease(t *testing.T) {
 		{"a later failure", func(h history) { h.sh("passed.sh begin long") }, "has not passed\nrun: make long\nfailed"},
 		{"another branch", func(h history) { h.commit("a", "x"); h.pass(); h.sh("git reset --hard HEAD~") }, "on another branch\nrun: make long\nfailed"},
 		{"a run with changed files", func(h history) { h.sh("touch new"); h.pass() }, "has not passed\nrun: make long\nfailed"},
-		{"a commit during the run", func(h history) {
-			tested := strings.TrimSpace(h.sh("passed.sh begin long && version.sh"))
+		{"a commit during the run of a release", func(h history) {
+			h.commit("internal/version/VERSION", "v0.4.0")
+			tested := strings.TrimSpace(h.sh("passed.sh begin long && passed.sh sources"))
 			h.commit("a", "x")
 			h.sh("passed.sh end long " + tested)
 		}, "has not passed\nrun: make long\nfailed"},
@@ -78,11 +79,25 @@ func TestAReleaseNeedsEachKindOfTest(t *testing.T) {
 	}
 }
 
+func TestAPartRunsAgainAfterAChangeOfItsInputs(t *testing.T) {
+	got := recipes(t, "release-check-tests")
+	for _, want := range []string{
+		" test-long-failover=./integration/lab/failover,examples/postgresql-ha ", " test-long-histories=integration/sim,integration/virtualtime ",
+		" test-long-lab=./integration/lab/", " vm-test-arm64=integration/vm,packaging ",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the check lacks %q:\n%s", want, got)
+		}
+	}
+}
+
 func TestAPartialRunIsNotRecorded(t *testing.T) {
 	for args, want := range map[string]bool{
 		"soak": true, "soak DURATION=90s": false, "soak SOAK_FLAGS=-x": false,
 		"vm-test-health": true, "vm-test-health DEBIAN=trixie": false,
 		"test-long-production SEED=3": true, "test-long-production FAULTS=power": false,
+		"test-long-histories": true, "test-long-histories SKEP_SIM_SEED=1": false,
+		"test-long-race --keep-going": true, "test-long-race --ignore-errors": false, "test-long-race GOFLAGS=-run=TestA": false,
 	} {
 		got := recipes(t, strings.Fields(args)...)
 		if strings.Contains(got, "tools/passed.sh end "+strings.Fields(args)[0]+" ") != want {

@@ -43,6 +43,17 @@ func readPhases(dir fs.FS) ([]phase, error) {
 	return all, nil
 }
 
+// checkPhases returns an error if a phase has failed. "make ci" runs in two steps, and its second step must not pass after a
+// failure in the first one.
+func checkPhases(phases []phase) error {
+	for _, p := range phases {
+		if name, hasFailed := strings.CutSuffix(p.name, " (FAILED)"); hasFailed {
+			return fmt.Errorf("the phase %q has failed", name)
+		}
+	}
+	return nil
+}
+
 // write prints the table.
 func write(w io.Writer, phases []phase, r results, seconds int) error {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
