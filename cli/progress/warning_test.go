@@ -46,3 +46,26 @@ func TestAPublishedPortThatAnswersOnlyOnLoopbackGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeThatKeepsAnEarlierRevisionGetsAWarning(t *testing.T) {
+	t.Parallel()
+	for revision, want := range map[uint64]string{
+		1: `service ping is not updated on dev02, where an earlier version keeps running; "ctl explain ping" shows the reason`,
+		2: "",
+	} {
+		svc := service(0, 2, 2, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
+		svc.Service.Spec.Mode, svc.Desired = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, 2
+		first, second := task(0, 2, taskstate.Running, taskstate.Running, ""), task(0, revision, taskstate.Running, taskstate.Running, "")
+		replaced := task(0, 1, taskstate.Shutdown, taskstate.Shutdown, "")
+		first.NodeName, second.NodeName, replaced.NodeName = "dev01", "dev02", "dev01"
+		first.Task.Id, second.Task.Id, replaced.Task.Id = []byte("first"), []byte("second"), []byte("replaced")
+
+		var got []string
+		w := progress.Waiter{Goal: progress.Goal{Update: true}, Warn: func(texts []string) { got = texts }, Open: func(ctx context.Context, _ error) (progress.Source, error) {
+			return &fakeSource{ctx: ctx, steps: []step{{m: completeMessage(svc, first, second, replaced)}}}, nil
+		}}
+		if err := w.Wait(t.Context()); err != nil || strings.Join(got, "\n") != want {
+			t.Errorf("revision %d: got %q, %v; want %q", revision, got, err, want)
+		}
+	}
+}
