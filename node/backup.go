@@ -26,7 +26,7 @@ func (l *local) Backup(req *localv1.BackupRequest, stream grpc.ServerStreamingSe
 	}
 	_, life, _ := l.node.get()
 	if life == nil {
-		return errInactive()
+		return l.node.whyNoMember()
 	}
 	v := life.snapshot()
 	if v.manager == nil {

@@ -29,6 +29,14 @@ func errLocked() error {
 		`unlock it with "ctl swarm unlock"; show the key on an unlocked manager with "ctl swarm unlock-key"`)
 }
 
+// whyNoMember returns the error for an action that needs a running membership. A locked manager has none, but is part of a swarm.
+func (n *Node) whyNoMember() error {
+	if n.keys.Locked() {
+		return errLocked()
+	}
+	return errInactive()
+}
+
 // unavailableReason returns why this node serves no manager calls, or nil. It is the Shut function of
 // the server.
 func (n *Node) unavailableReason() error {

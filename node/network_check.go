@@ -26,7 +26,7 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 	}
 	_, life, _ := l.node.get()
 	if life == nil {
-		return nil, errInactive()
+		return nil, l.node.whyNoMember()
 	}
 	out, err := life.checkNetwork(ctx, req)
 	if err == nil && req.GetFrom() == "" {
