@@ -62,9 +62,14 @@ func TestADowngradedNodeDoesNotOpenALimitedPort(t *testing.T) {
 	s.install(oldVersion, "w1")
 	expect("w1", refused)
 	expect("w2", served)
-	if out := s.mustRun(manager, "ctl explain web || true"); !strings.Contains(out, "nodes with an older version do not serve") {
-		s.Errorf("ctl explain web does not name the older node:\n%s", out)
-	}
+	// A node is ready before it reports its version, which it does with the first heartbeat after its runtime has answered.
+	s.must(cluster.Until(s.Context(), waitLimit, func(ctx context.Context) error {
+		out, err := manager.Run(ctx, "ctl explain web || true")
+		if err == nil && !strings.Contains(out, "nodes with an older version do not serve") {
+			return fmt.Errorf("ctl explain web does not name the older node:\n%s", out)
+		}
+		return err
+	}))
 
 	s.install(newVersion, "w1")
 	expect("w1", served)
