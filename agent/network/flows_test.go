@@ -132,6 +132,34 @@ func TestAClientThatUsesAPortAgainAvoidsALostHost(t *testing.T) {
 	}
 }
 
+// TestAClientThatUsesAPortAgainDoesNotRepeatAFailedAttempt: an attempt that ends with an ICMP error or a timeout leaves its flow
+// behind. For example, after a power failure of all hosts, the routers pass connections in a circle until the managers are back.
+func TestAClientThatUsesAPortAgainDoesNotRepeatAFailedAttempt(t *testing.T) {
+	p := newPublication(t)
+	p.only(t, p.t2)
+	must(t, p.c2.kernel.Do(func() error {
+		return networktest.Nft(t.Context(), "table inet t { chain c { type filter hook input priority 0; meta l4proto tcp reject with icmpx type host-unreachable; }; }")
+	}))
+	entries := map[string]int{"10.99.0.11:8080": 20001, "10.99.0.12:8080": 20002}
+	for address, port := range entries {
+		if _, err := dialFrom(p.w.Outside, port, address); !errors.Is(err, unix.EHOSTUNREACH) {
+			t.Fatalf("%s: %v, want an unreachable host", address, err)
+		}
+	}
+	p.only(t, p.t3)
+	for _, h := range []*host{p.h1, p.h2} {
+		router, err := netns.Open(h.manager.RouterNamespace())
+		must(t, err)
+		for _, port := range entries {
+			networktest.Eventually(t, func() error { return forgotten(router, port) })
+		}
+		router.Close()
+	}
+	for address, port := range entries {
+		expectC3FromPort(t, p.w.Outside, port, address)
+	}
+}
+
 // resetByC2 opens a connection that leads to port 81 of c2, which resets it.
 func (p *publication) resetByC2(t *testing.T, clientPort int, address string) {
 	t.Helper()

@@ -38,6 +38,9 @@ var routerSettings = [][2]string{
 	// kernel would send it to the same container, which may have ended. The chain route_reply needs a time
 	// that is no longer than the pause before a client repeats its SYN.
 	{tcpTimeoutClose, "1"},
+	// The same applies to an attempt without an answer, which the kernel would remember for two minutes. If an answer takes
+	// longer than this, the client's next SYN begins a new flow.
+	{"netfilter/nf_conntrack_tcp_timeout_syn_sent", "5"},
 	// Else the kernel does not translate the addresses of a packet outside of the TCP window, such as a late copy. Its
 	// receiver would not know the sender, and reset the connection.
 	{"netfilter/nf_conntrack_tcp_be_liberal", "1"},
