@@ -18,8 +18,11 @@ const (
 func steadyTrials() []trial {
 	lone := []webTarget{loneService}
 	nothingMoves := func([]*cluster.Member) expectation { return expectation{Stays: allServices(loneService)} }
+	nothingFails := func([]*cluster.Member) expectation {
+		return expectation{Harmless: true, Stays: allServices(loneService)}
+	}
 	return []trial{
-		{name: "steady: no fault", victims: anyMember, staged: lone, expect: nothingMoves, duration: harmlessTime, inContact: true},
+		{name: "steady: no fault", victims: anyMember, staged: lone, expect: nothingFails, duration: harmlessTime, inContact: true},
 		{name: "steady: load", victims: anyMember, staged: lone, expect: nothingMoves, requestPause: loadPause, inContact: true},
 		{name: "steady: 30 % loss on the data path", victims: allMembers, staged: lone, inject: loseOnDataPath, expect: nothingMoves, requestPause: loadPause, inContact: true},
 		{name: "log disk hangs", victims: anyMember, staged: lone, inject: hangLogDisk, expect: logDiskHung, duration: harmlessTime, requestPause: logPause, inContact: true},

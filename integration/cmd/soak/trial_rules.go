@@ -30,7 +30,7 @@ type expectation struct {
 	Cause string `json:"cause,omitempty"`
 	// Alert is a regular expression for a whole alert. Other alerts do not count, because some always fire on the small disks of lab hosts.
 	Alert string `json:"alert,omitempty"`
-	// Harmless means that no request may fail, and that "ctl explain" must still name the cause.
+	// Harmless means that no request may fail, and that "ctl explain" must still name the cause, if there is one.
 	Harmless bool `json:"harmless,omitempty"`
 	// Recovers lists the services whose requests must succeed again before the repair, through each host except NotThrough.
 	Recovers   []string `json:"recovers,omitempty"`
@@ -63,7 +63,7 @@ var trialRules = []trialRule{
 	{"explained", func(e expectation) bool { return e.Cause != "" }, history.judgeExplained},
 	{"alerted", func(e expectation) bool { return e.Alert != "" }, history.judgeAlerted},
 	{"served again", func(e expectation) bool { return len(e.Recovers) > 0 }, history.judgeServedAgain},
-	{"noticed", func(e expectation) bool { return e.Harmless }, history.judgeNoticed},
+	{"noticed", func(e expectation) bool { return e.Harmless && e.Cause != "" }, history.judgeNoticed},
 	{"harmless", func(e expectation) bool { return e.Harmless }, history.judgeHarmless},
 	{"tasks stay", func(e expectation) bool { return len(e.Stays) > 0 }, history.judgeTasksStay},
 }
