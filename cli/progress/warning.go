@@ -26,8 +26,8 @@ func (v *View) outdatedNodes() []string {
 		return nil
 	}
 	slices.SortFunc(nodes, formatter.CompareNatural)
-	name := v.service.GetService().GetSpec().GetName()
-	return []string{fmt.Sprintf(`service %s is not updated on %s, where an earlier version keeps running; "ctl explain %s" shows the reason`, name, strings.Join(nodes, ", "), name)}
+	service := v.service.GetService().GetSpec().GetName()
+	return []string{fmt.Sprintf(`service %s is not updated on %s, where an earlier version keeps running; "ctl explain %s" shows the reason`, service, strings.Join(nodes, ", "), service)}
 }
 
 func (v *View) loopbackPorts() []string {
