@@ -15,6 +15,7 @@ const (
 	waiting    progress = iota // for its turn
 	postponed                  // wants no turn now, for example before the next attempt after a failure
 	inProgress                 // counts towards the parallelism
+	pausing                    // in the delay after its new task; this ends by itself, so it also counts on a faulty node
 	done
 )
 
@@ -119,8 +120,8 @@ func (p *planner) mayInterrupt(s *plannedSlot) bool {
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
-// Slots on faulty nodes do not count for the others. Slots that wait for the minimum of available tasks go last and count only for
-// each other, because the repair of another slot can be what they wait for.
+// Slots on faulty nodes count for the others only while they pause. Slots that wait for the minimum of available tasks go last
+// and count only for each other, because the repair of another slot can be what they wait for.
 func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
 	var queue, blockedQueue []*plannedSlot
 	busy, heldUp, blocked := 0, 0, 0
@@ -137,7 +138,7 @@ func (p *planner) limitTurns(progressOf func(*plannedSlot) progress) {
 			blocked++
 		case now == inProgress && s.onFaultyNode:
 			heldUp++
-		case now == inProgress:
+		case now == inProgress, now == pausing:
 			busy++
 		}
 	}

@@ -125,10 +125,10 @@ func (p *planner) onlyLacksNode(s *plannedSlot) bool {
 	return p.rollout.Role != roleIncumbent || !p.monitored(t)
 }
 
-// afterPause returns inProgress instead of now while the pause after the new task of s lasts.
+// afterPause returns pausing instead of now while the pause after the new task of s lasts.
 func (p *planner) afterPause(s *plannedSlot, now progress) progress {
 	if (now == done || now == postponed) && p.pausesAfter(p.triedAt(s)) {
-		return inProgress
+		return pausing
 	}
 	return now
 }

@@ -284,3 +284,32 @@ func TestADrainOfANodeWithAFullDiskKeepsTheParallelism(t *testing.T) {
 		tc.wantTasks(4, "moved", tc.tasks(1, onNode(1, running)))
 	})
 }
+
+// The new revision can be the cause of the fault, so the update must not reach the next host sooner.
+func TestAFaultOfTheNodeOfAnUpdatedTaskDoesNotEndTheDelay(t *testing.T) {
+	lose := func(_ *testCluster, f *fakeAgents, node int) { f.loseNode(node) }
+	for name, tt := range map[string]struct {
+		order modelv1.UpdateOrder
+		fault func(tc *testCluster, f *fakeAgents, node int)
+	}{
+		"down, stop-first":  {modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, lose},
+		"down, start-first": {modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST, lose},
+		"no runtime":        {modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, func(tc *testCluster, _ *fakeAgents, node int) { tc.setCondition(node, noRuntime) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+				tc.create(1, 2, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+					s.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, Order: tt.order, Delay: int64(time.Hour)}
+				})
+				f.settleFor(time.Minute)
+				tc.edit(1, portTemplate(1), nil)
+				f.settleFor(time.Minute)
+				tt.fault(tc, f, int(tc.tasks(1, runsRevision(2))[0].Node[15]))
+				f.settleFor(time.Minute)
+				tc.wantTasks(1, "of the first revision during the delay", tc.tasks(1, runsRevision(1)))
+				f.settleFor(time.Hour)
+				tc.wantTasks(2, "updated after the delay", tc.tasks(1, runsRevision(2)))
+			})
+		})
+	}
+}
