@@ -71,9 +71,10 @@ func keptUntil(lostSince int64) time.Time { return time.Unix(0, lostSince).Add(r
 func (sp *servicePlanner) addKept(planned *orchestrate.Task, t *store.Task, o *outcome) {
 	planned.LacksData = t.Reason == phrase.ReplacesKept && len(LocalVolumes(sp.snap, t)) > 0
 	switch f := sp.nodes[t.Node]; {
-	case t.Terminal(), f == nil, !f.reap.Down, t.Node == sp.lost: // PreviewLoss asks where the next task would start
+	case t.Terminal(), f == nil, !f.reap.Down:
 	case HoldingPin(sp.snap, t) != nil:
-		planned.Kept, o.unplaced = true, true // like a task without a node, it depends on each change of a pin
+		planned.Kept = t.Node != sp.lost // PreviewLoss asks why a next task could not start
+		o.unplaced = true                // like a task without a node, it depends on each change of a pin
 	case KeptWithoutPin(sp.snap, t, sp.now):
 		planned.Kept, planned.Movable = true, t.Slot != 0
 		o.wakeAt(keptUntil(f.reap.LostSince))

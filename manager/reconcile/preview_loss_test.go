@@ -40,11 +40,11 @@ func (tc *testCluster) createDemanding(n int, rng *rand.Rand) {
 
 func TestThePreviewOfALossCountsTheTasksThatRunAfterIt(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(40)
-	if testenv.IsLong() {
-		seeds = 500
-	}
-	for seed := range seeds {
+	for seed := range uint64(500) {
+		// With seed 315, an update in progress decides between two equal nodes.
+		if seed >= 40 && seed != 315 && !testenv.IsLong() {
+			continue
+		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { loseEachNode(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }
