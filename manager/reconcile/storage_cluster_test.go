@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -225,7 +226,9 @@ func (c *storageCluster) stepVolume(d *modelDisk) {
 	switch next := clustervolume.Next(snap, c.record(d), id.New); {
 	case d.executed:
 		result := clustervolume.Result{Handle: d.name, Topology: c.record(d).GetSpec().GetRequiredTopology()}
-		c.transact(func(tx *store.Tx) error { return clustervolume.Record(tx, *d.call, result) })
+		c.transact(func(tx *store.Tx) error { // the worker also clears the fault of a call that has succeeded
+			return errors.Join(clustervolume.Record(tx, *d.call, result), clustervolume.RecordFault(tx, d.id, ""))
+		})
 		d.call, d.executed = nil, false
 	case next.Writes():
 		c.transact(func(tx *store.Tx) error { return clustervolume.Advance(tx, d.id, c.newAttachmentID) })
