@@ -18,3 +18,6 @@ func MountFiles(ctx context.Context, c exec.Controller) (dir string, err error) 
 
 // SetStartTimeout changes the time limit for the start of an additional process.
 func (r *Runtime) SetStartTimeout(d time.Duration) { r.startTimeout = d }
+
+// HasSignalled reports whether containerd has confirmed the stop signal of a task.
+func HasSignalled(c exec.Controller) bool { return c.(*controller).signalledAt.Load() != nil }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/exec"
 )
 
@@ -24,6 +25,7 @@ func TestAForcedStopDoesNotRepeatTheStopSignal(t *testing.T) {
 	stopped := make(chan error)
 	go func() { stopped <- c.Shutdown(th.ctx) }()
 	th.awaitOutput(spec, "term")
+	th.eventually("containerd has confirmed the signal", func() bool { return containerd.HasSignalled(c) })
 	th.must(c.ForceStop(th.ctx))
 	<-stopped
 	if got := strings.Count(th.printed(spec), "term"); got != 1 {

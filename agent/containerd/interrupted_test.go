@@ -16,7 +16,6 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/testenv"
-	"github.com/skep-project/skep/internal/wait"
 )
 
 // stuckRunc is a runc that can stop after a command has taken effect, so that neither its shim nor containerd learns of
@@ -105,9 +104,7 @@ func TestStartRemovesWhatACreationWithoutAnAnswerLeft(t *testing.T) {
 	for name, leave := range map[string]func(exec.Spec, exec.Controller){
 		"container of runc": func(_ exec.Spec, c exec.Controller) { runc.interrupt(th, "create", c.Start) },
 		"container of runc and its shim": func(spec exec.Spec, c exec.Controller) {
-			runc.interrupt(th, "create", func(ctx context.Context) error {
-				return th.stopShimDuring(ctx, runc, spec, c)
-			})
+			runc.interruptCreationAndShim(th, spec, c)
 		},
 		"empty state of runc": func(spec exec.Spec, _ exec.Controller) { th.must(os.MkdirAll(runcState(spec), 0o711)) },
 	} {
@@ -124,18 +121,23 @@ func TestStartRemovesWhatACreationWithoutAnAnswerLeft(t *testing.T) {
 	}
 }
 
-// stopShimDuring starts a container and stops its shim as soon as runc has created the container.
-func (th *testHost) stopShimDuring(ctx context.Context, runc stuckRunc, spec exec.Spec, c exec.Controller) error {
+// interruptCreationAndShim stops the shim of a container as soon as runc has created it, and then abandons the start. containerd
+// can remove the container only with a shim that answers. The result is the pid of the container's process.
+func (r stuckRunc) interruptCreationAndShim(th *testHost, spec exec.Spec, c exec.Controller) int {
 	th.t.Helper()
+	th.must(os.WriteFile(filepath.Join(r.dir, "next"), []byte("create"), 0o644))
+	ctx, abandon := context.WithCancel(th.ctx)
+	defer abandon()
 	done := make(chan error, 1)
 	go func() { done <- c.Start(ctx) }()
-	for wait.Sleep(ctx, time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(runc.dir, "stuck")); err == nil {
-			th.stopShim(spec)
-			break
-		}
+	th.eventually("runc has created the container", func() bool { return os.Remove(filepath.Join(r.dir, "stuck")) == nil })
+	process := th.containerPID(spec)
+	th.stopShim(spec)
+	abandon()
+	if err := <-done; err == nil || errors.Is(err, taskstate.ErrRejected) {
+		th.t.Fatalf("runc create had no answer, and the start returned %v", err)
 	}
-	return <-done
+	return process
 }
 
 func TestRemoveLeavesNothingOfACreationWithoutAnAnswer(t *testing.T) {
@@ -144,8 +146,7 @@ func TestRemoveLeavesNothingOfACreationWithoutAnAnswer(t *testing.T) {
 	spec := th.spec(shell("exit 7"))
 	c := th.runtime.Task(spec)
 	th.must(c.Prepare(th.ctx))
-	runc.interrupt(th, "create", c.Start)
-	process := th.containerPID(spec)
+	process := runc.interruptCreationAndShim(th, spec, c)
 	th.must(c.Remove(th.ctx))
 	if _, err := os.Stat(runcState(spec)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of runc: %v; want none", err)
