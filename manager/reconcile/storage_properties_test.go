@@ -149,12 +149,23 @@ func (c *storageCluster) checkRest() {
 	}
 	for _, d := range c.disks {
 		for _, a := range c.record(d).GetAttachments() {
-			if !c.hasUser(d, a, wanted) && !c.showsWait(d, a) && !c.host(idOf(a.GetNode())).cutOff {
+			isUsed := c.hasUser(d, a, wanted) || c.hasUser(d, a, c.restartAwaitsSilentNode)
+			if !isUsed && !c.showsWait(d, a) && !c.host(idOf(a.GetNode())).cutOff {
 				c.fail("property 2: volume %s rests on %s without a user or a reason", d.name, a.GetDriverNodeId())
 			}
 		}
 	}
 	c.checkNoMissedChange()
+}
+
+// restartAwaitsSilentNode is true for a failed task whose slot has an earlier one on a silent node that is not Down yet. The task
+// keeps its volume for the restart. A real leader would set the node Down after some seconds, but the model leaves that to chance.
+func (c *storageCluster) restartAwaitsSilentNode(t *store.Task) bool {
+	snap := c.store.Snapshot()
+	mayRunUnseen := func(other *store.Task) bool {
+		return !other.Terminal() && snap.Node(other.Node).GetStatus().GetState() == modelv1.NodeState_NODE_STATE_UNKNOWN
+	}
+	return t.Desired <= taskstate.Running && t.Slot != 0 && slices.ContainsFunc(slices.Collect(snap.TasksBySlot(t.Service, t.Slot)), mayRunUnseen)
 }
 
 func (c *storageCluster) answers(node id.ID) bool { return !c.host(node).cutOff && !c.host(node).stuck }
