@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/ca"
@@ -151,8 +152,8 @@ func (s *swarm) join(ctx context.Context, p *process, token string) error {
 	return err
 }
 
-// add starts one more manager. It returns when the manager votes, with the time since its
-// join was requested.
+// add starts one more manager, and returns the time from the request of its join until it votes. The
+// join answers later, because its check of the host waits for the containerd that these managers lack.
 func (s *swarm) add(ctx context.Context) (*process, time.Duration, error) {
 	p, err := s.start(ctx, len(s.managers))
 	if err != nil {
@@ -164,11 +165,11 @@ func (s *swarm) add(ctx context.Context) (*process, time.Duration, error) {
 		return nil, 0, err
 	}
 	began := time.Now()
-	if err := s.join(ctx, p, token); err != nil {
-		return nil, 0, err
-	}
+	joining, ctx := errgroup.WithContext(ctx)
+	joining.Go(func() error { return s.join(ctx, p, token) })
 	err = s.waitReady(ctx)
-	return p, time.Since(began), err
+	took := time.Since(began)
+	return p, took, errors.Join(joining.Wait(), err)
 }
 
 // waitReady waits until every manager is a reachable voter.
