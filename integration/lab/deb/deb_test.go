@@ -218,7 +218,9 @@ func remove(s *fixture.Stage) {
 }
 
 func reinstall(s *fixture.Stage) {
-	s.Must("d1", "dpkg -i /run/skep-lab/host/second.deb", "To start it now:")
+	s.Must("d1", "dpkg -i /run/skep-lab/host/second.deb", "the daemon starts when the host does. To start it now:")
+	s.Must("d1", "systemctl disable skep && dpkg -i /run/skep-lab/host/second.deb", "the daemon is disabled, and does not start with the host. To start it now:")
+	s.Must("d1", "systemctl reenable skep")
 	s.Must("d1", "systemctl start skep")
 	s.Until("d1", listContainerProcesses, "/proc/")
 	s.Until("d1", "ctl node ls", "Ready")
