@@ -14,7 +14,7 @@ import (
 // levels has the feature level of each release.
 var levels = map[string]uint32{
 	"5b875d3": featurelevel.First, "dafcc251": featurelevel.Second, "v0.1.0": featurelevel.Third, "v0.2.0": featurelevel.Fourth,
-	"v0.3.0": featurelevel.Fifth, "b260977a": featurelevel.Fifth,
+	"v0.3.0": featurelevel.Fifth, "b260977a": featurelevel.Fifth, "v0.4.0": featurelevel.Sixth,
 }
 
 // TestANewFieldOfARequestDeclaresAFeatureLevel checks that each field and each value of an enum that a release lacks has a level

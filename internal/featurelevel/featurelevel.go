@@ -45,7 +45,7 @@ const (
 	Fourth uint32 = 4
 	// Fifth is the level of version 0.3 (commits 6ba5c21e and b260977a). docs/upgrade.md lists what it adds.
 	Fifth uint32 = 5
-	// Sixth is the level after version 0.3. docs/upgrade.md lists what it adds.
+	// Sixth is the level of version 0.4 (commit 72de9807). docs/upgrade.md lists what it adds.
 	Sixth uint32 = 6
 )
 

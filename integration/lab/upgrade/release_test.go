@@ -36,6 +36,7 @@ var releases = []release{
 	{"v0.2.1-0.20261230012749-dd07d7e4f3f2", "dd07d7e4f3f233697f6a2fbcbfbb06b8adac84b9", 4},
 	{"v0.3.0", "6ba5c21e3e285e63def4d19abd34f7717fa15b47", 5},
 	{"v0.3.1-0.20270102150229-b260977a6f38", "b260977a6f38c4f9ff486b07f87b7b9f62ce86c6", 5},
+	{"v0.4.0", "72de98075f6dc2b205cc60887205401b6d5b6109", 6},
 }
 
 // recentReleases returns the last release of the previous feature level, and all later ones.
