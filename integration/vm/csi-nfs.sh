@@ -5,7 +5,7 @@
 cd "$(dirname "$(realpath "$0")")"; a=${1:-2} b=${2:-3}
 [ -n "${SKEP_CSI_NFS-}" ] || { echo '--      skipped csi-driver-nfs: SKEP_CSI_NFS is not set'; exit; }
 . ./checks.sh
-export SMP=${SMP:-1} CPU=${CPU:-Westmere} # two such machines are emulated twice as fast on two busy CPUs
+export CPU=${CPU:-Westmere} # two such machines are emulated twice as fast on two busy CPUs
 T=300 driver=nfs.csi.k8s.io
 create="ctl volume create --driver $driver --opt server=10.99.0.1$a --mount-option nfsvers=4.1"
 mounted="grep ' /var/lib/skep/csi/.* nfs4 ' /proc/1/mounts"
