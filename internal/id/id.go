@@ -149,5 +149,15 @@ func FromBytes(b []byte) (ID, error) {
 	return id, fmt.Errorf("id of %d bytes: want %d", len(b), Size)
 }
 
+// Of returns the ID in a field that is already validated, such as one of a stored object.
+// It returns the zero ID, which matches no object, if b is empty or has another length than
+// an ID. Use FromBytes for input, where a wrong length is an error.
+func Of(b []byte) ID {
+	if len(b) != Size {
+		return ID{}
+	}
+	return ID(b)
+}
+
 // Compare compares IDs by their bytes. Their strings have the same order.
 func Compare(a, b ID) int { return bytes.Compare(a[:], b[:]) }

@@ -100,3 +100,16 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestOfReturnsTheZeroIDForAWrongLength(t *testing.T) {
+	t.Parallel()
+	x := New()
+	if got := Of(x.Bytes()); got != x {
+		t.Errorf("Of(Bytes()) = %v, want %v", got, x)
+	}
+	for _, b := range [][]byte{nil, x[:Size-1], append(x.Bytes(), 1)} {
+		if got := Of(b); !got.IsZero() {
+			t.Errorf("Of(%d bytes) = %v, want the zero ID", len(b), got)
+		}
+	}
+}

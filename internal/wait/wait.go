@@ -1,4 +1,4 @@
-// Package wait pauses a goroutine and wakes one that waits.
+// Package wait pauses a goroutine, wakes one that waits, and computes the pauses between attempts.
 //
 // It covers the plain cases. A wait for further events has its own select statement.
 package wait
