@@ -12,15 +12,16 @@ package textfile
 import (
 	"bufio"
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // The byte order marks that text can begin with.
@@ -76,7 +77,7 @@ func ReadFrom(r io.Reader, limit int) ([]byte, error) {
 // ErrEncoding, it also returns the undecoded line.
 func ReadLine(r io.Reader, limit int) ([]byte, error) {
 	in := bufio.NewReader(io.LimitReader(r, int64(limit)+1))
-	if mark, _ := in.Peek(len(markUTF16LE)); bytes.Equal(mark, markUTF16LE) || bytes.Equal(mark, markUTF16BE) {
+	if mark, _ := in.Peek(len(markUTF16LE)); isUTF16(mark) {
 		raw, err := io.ReadAll(in)
 		switch {
 		case err != nil:
@@ -122,14 +123,14 @@ func Decode(data []byte) ([]byte, error) { return decode(data, 1) }
 
 // decode is Decode for data that begins at the given line of its file.
 func decode(data []byte, line int) ([]byte, error) {
-	var text []byte
-	switch {
-	case bytes.HasPrefix(data, markUTF16LE):
-		text = fromUTF16(data[len(markUTF16LE):], binary.LittleEndian)
-	case bytes.HasPrefix(data, markUTF16BE):
-		text = fromUTF16(data[len(markUTF16BE):], binary.BigEndian)
-	default:
-		text = bytes.Clone(data)
+	var decoder transform.Transformer = transform.Nop
+	if isUTF16(data) {
+		decoder = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder() // the mark sets the byte order
+	}
+	// The buffer has the maximum size, because growing it would leave copies of a secret in memory.
+	text, _, err := transform.Append(decoder, make([]byte, 0, len(data)/2*3+utf8.UTFMax), data)
+	if err != nil {
+		return nil, fmt.Errorf("line %d: %w; %w", line, err, ErrEncoding)
 	}
 	text = normalizeLines(text)
 	for at := 0; at < len(text); {
@@ -139,6 +140,8 @@ func decode(data []byte, line int) ([]byte, error) {
 			return nil, fmt.Errorf("line %d: a NUL byte, as in binary files and in UTF-16 without a byte order mark; %w", line, ErrEncoding)
 		case r == utf8.RuneError && size == 1:
 			return nil, fmt.Errorf("line %d: not UTF-8, perhaps a code page such as Windows-1252; %w", line, ErrEncoding)
+		case r == utf8.RuneError && isUTF16(data): // the decoder writes it in place of malformed input
+			return nil, fmt.Errorf("line %d: damaged UTF-16; %w", line, ErrEncoding)
 		case r == '\n':
 			line++
 		}
@@ -147,31 +150,9 @@ func decode(data []byte, line int) ([]byte, error) {
 	return text, nil
 }
 
-// fromUTF16 converts UTF-16 to UTF-8. It converts half a surrogate pair to an invalid
-// byte, so that Decode refuses it. The decoder of golang.org/x/text would replace it with
-// U+FFFD.
-func fromUTF16(data []byte, order binary.ByteOrder) []byte {
-	const invalid = 0xff
-	out := make([]byte, 0, len(data)/2*3+1) // the maximum size: growing the slice would leave copies of a secret in memory
-	for len(data) >= 2 {
-		r := rune(order.Uint16(data))
-		data = data[2:]
-		if !utf16.IsSurrogate(r) {
-			out = utf8.AppendRune(out, r)
-			continue
-		}
-		if len(data) >= 2 {
-			r = utf16.DecodeRune(r, rune(order.Uint16(data)))
-		}
-		if utf16.IsSurrogate(r) || r == utf8.RuneError {
-			return append(out, invalid)
-		}
-		out, data = utf8.AppendRune(out, r), data[2:]
-	}
-	if len(data) > 0 {
-		out = append(out, invalid)
-	}
-	return out
+// isUTF16 reports whether data begins with a byte order mark of UTF-16.
+func isUTF16(data []byte) bool {
+	return bytes.HasPrefix(data, markUTF16LE) || bytes.HasPrefix(data, markUTF16BE)
 }
 
 // normalizeLines replaces "\r\n" and "\r" with "\n", in place. It removes byte order marks at

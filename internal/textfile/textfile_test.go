@@ -44,6 +44,13 @@ func TestDecodeReturnsPlainUTF8(t *testing.T) {
 	}
 }
 
+func TestDecodeKeepsTheReplacementCharacterInUTF8(t *testing.T) {
+	t.Parallel()
+	if got, err := textfile.Decode([]byte("\ufeffA=\ufffd")); err != nil || string(got) != "A=\ufffd" {
+		t.Errorf("got %q, %v; want the text unchanged", got, err)
+	}
+}
+
 func TestDecodeErrorNamesLineButNotText(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ data, want string }{
@@ -51,8 +58,9 @@ func TestDecodeErrorNamesLineButNotText(t *testing.T) {
 		"UTF-16 without a mark":    {utf16Text(binary.LittleEndian, "A=secret\n"), "line 1: a NUL byte"},
 		"NUL":                      {"A=secret\rB=\x00\n", "line 2: a NUL byte"},
 		"UTF-32":                   {"\xff\xfe\x00\x00A\x00\x00\x00", "line 1: a NUL byte"},
-		"UTF-16 with half a pair":  {"\xff\xfeA\x00\n\x00\x3d\xd8B\x00", "line 2: not UTF-8"},
-		"UTF-16 that ends in half": {"\xfe\xff\x00A\x00", "line 1: not UTF-8"},
+		"UTF-16 with half a pair":  {"\xff\xfeA\x00\n\x00\x3d\xd8B\x00", "line 2: damaged UTF-16"},
+		"UTF-16 that ends in half": {"\xfe\xff\x00A\x00", "line 1: damaged UTF-16"},
+		"UTF-16 with U+FFFD":       {utf16Text(binary.BigEndian, "\ufeffA=secret\ufffd"), "line 1: damaged UTF-16"},
 	} {
 		got, err := textfile.Decode([]byte(tt.data))
 		if !errors.Is(err, textfile.ErrEncoding) || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "secret") || got != nil {
