@@ -38,14 +38,18 @@ func downloadBackup(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			size, err := bucket.Get(ctx, name.String(), out)
+			file, err := bucket.Get(ctx, name.String(), out)
 			if err != nil {
 				return fmt.Errorf("download %s: %w", name, err)
 			}
 			if err := out.commit(); err != nil {
 				return err
 			}
-			s.Info("downloaded %s (%s), which was saved at %s", name, formatter.Bytes(size), formatTime(name.At.UnixNano()))
+			text := fmt.Sprintf("downloaded %s (%s), which was saved at %s", name, formatter.Bytes(file.Size), formatTime(name.At.UnixNano()))
+			if !file.Written.IsZero() { // anyone who can write to the bucket chooses the name
+				text += " and last written to the bucket at " + formatTime(file.Written.UnixNano())
+			}
+			s.Info("%s", text)
 			return nil
 		}),
 	}

@@ -1,6 +1,7 @@
 // Package s3 stores, lists and reads the backups of a swarm in an S3 bucket. Create a [Client] with [New].
 //
-// AWS's library signs the requests. The package does not repeat a request that has failed: the scheduler of backups does that.
+// AWS's library signs the requests. A client repeats a request after a brief failure of the store, and leaves longer outages to the
+// scheduler of backups.
 //
 // Invariants: a client uses only the credentials that it was given, and contacts only the host of its bucket, or the proxy in the
 // environment of the process. Errors contain no credentials, and of an answer only its status and error code, because every
@@ -8,12 +9,7 @@
 package s3
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"crypto/md5" //nolint:gosec // S3 defines this checksum
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -21,12 +17,9 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
-
-	"github.com/aws/smithy-go/aws-http-auth/credentials"
-	"github.com/aws/smithy-go/aws-http-auth/sigv4"
-	v4 "github.com/aws/smithy-go/aws-http-auth/v4"
 
 	"github.com/skep-project/skep/internal/backupspec"
 )
@@ -35,15 +28,9 @@ const (
 	// connectTimeout limits the connection and its handshake, and answerTimeout the wait for an answer. Then the request fails.
 	connectTimeout = 10 * time.Second
 	answerTimeout  = time.Minute
-	// A request with more than largeBody bytes waits up to continueTimeout for the store's consent. Otherwise a refusal would
-	// appear as a broken connection.
-	largeBody       = 1 << 20
-	continueTimeout = time.Second
 	// maxPage limits one page of a list in bytes, and maxPages the pages, each of 1000 files. A longer list fails.
 	maxPage  = 4 << 20
 	maxPages = 1000
-	// defaultRegion is the region of a login that names none. Stores without regions accept it.
-	defaultRegion = "us-east-1"
 )
 
 // A Client accesses one folder of a bucket.
@@ -51,11 +38,13 @@ type Client struct {
 	bucket backupspec.Bucket
 	login  backupspec.S3Login
 	http   *http.Client
+	// pause is the time between two attempts of a request.
+	pause time.Duration
 }
 
 // New returns a client. It keeps no connection open between requests.
 func New(bucket backupspec.Bucket, login backupspec.S3Login) *Client {
-	return &Client{bucket: bucket, login: login, http: &http.Client{
+	return &Client{bucket: bucket, login: login, pause: retryPause, http: &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
 			ResponseHeaderTimeout: answerTimeout, ExpectContinueTimeout: continueTimeout, DisableKeepAlives: true, DisableCompression: true,
@@ -64,49 +53,71 @@ func New(bucket backupspec.Bucket, login backupspec.S3Login) *Client {
 	}}
 }
 
-// Put stores a file. It needs only the permission s3:PutObject.
+// Put stores a new file. If the name is taken, a store with conditional writes keeps its file, and Put returns [ErrExists]. That file
+// can be the result of an attempt whose answer was lost. Put needs only the permission s3:PutObject.
 func (c *Client) Put(ctx context.Context, name string, data []byte) error {
-	resp, err := c.do(ctx, http.MethodPut, c.bucket.Folder+name, nil, data)
-	if err != nil {
-		return err
+	r := request{method: http.MethodPut, key: c.bucket.Folder + name, body: data, onlyNew: true}
+	err := c.do(ctx, r, requireETag)
+	if refused, ok := errors.AsType[*refusal](err); ok && refused.mayRejectCondition() {
+		r.onlyNew = false
+		err = c.do(ctx, r, requireETag)
 	}
-	defer resp.Body.Close()
-	if resp.Header.Get("ETag") == "" { // a web server, such as the console of a store, can accept every request
+	if hasStatus(err, http.StatusPreconditionFailed) {
+		return ErrExists
+	}
+	return err
+}
+
+// requireETag tells a store from a web server, such as the console of a store, which can accept every request.
+func requireETag(resp *http.Response) error {
+	if resp.Header.Get("ETag") == "" {
 		return errNotS3
 	}
 	return nil
 }
 
-// Get copies a file to w, and returns its size.
-func (c *Client) Get(ctx context.Context, name string, w io.Writer) (int64, error) {
-	resp, err := c.do(ctx, http.MethodGet, c.bucket.Folder+name, nil, nil)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	if resp.Header.Get("ETag") == "" {
-		return 0, errNotS3
-	}
-	return io.Copy(w, resp.Body)
+// A File describes a downloaded file.
+type File struct {
+	Size int64
+	// Written is the time of the last write by the clock of the store, or zero if the store does not tell it.
+	Written time.Time
+}
+
+// Get copies a file to w. If the connection breaks, Get reads the file again, and skips the bytes that w already has.
+func (c *Client) Get(ctx context.Context, name string, w io.Writer) (f File, err error) {
+	var etag string
+	err = c.do(ctx, request{method: http.MethodGet, key: c.bucket.Folder + name}, func(resp *http.Response) error {
+		if err := requireETag(resp); err != nil {
+			return err
+		}
+		if f.Size > 0 && resp.Header.Get("ETag") != etag {
+			return errors.New("the file was replaced during the download; repeat the command")
+		}
+		etag = resp.Header.Get("ETag")
+		f.Written, _ = http.ParseTime(resp.Header.Get("Last-Modified"))
+		if _, err := io.CopyN(io.Discard, resp.Body, f.Size); err != nil {
+			return err
+		}
+		n, err := io.Copy(w, resp.Body)
+		f.Size += n
+		return err
+	})
+	return f, err
 }
 
 // List returns the names of the files in the folder that begin with prefix.
 func (c *Client) List(ctx context.Context, prefix string) (names []string, err error) {
 	query := url.Values{"list-type": {"2"}, "prefix": {c.bucket.Folder + prefix}, "delimiter": {"/"}}
 	for range maxPages {
-		resp, err := c.do(ctx, http.MethodGet, "", query, nil)
-		if err != nil {
+		var page listPage
+		err := c.do(ctx, request{method: http.MethodGet, query: query}, func(resp *http.Response) (err error) {
+			page, err = readPage(resp.Body)
+			return err
+		})
+		if errors.Is(err, errNotS3) || hasStatus(err, http.StatusForbidden) || hasStatus(err, http.StatusNotFound) {
+			return nil, c.explainHost(err)
+		} else if err != nil {
 			return nil, err
-		}
-		var page struct {
-			XMLName   xml.Name `xml:"ListBucketResult"`
-			Keys      []string `xml:"Contents>Key"`
-			Truncated bool     `xml:"IsTruncated"`
-			Next      string   `xml:"NextContinuationToken"`
-		}
-		err = xml.NewDecoder(io.LimitReader(resp.Body, maxPage)).Decode(&page)
-		if errors.Join(err, resp.Body.Close()) != nil || page.Truncated && page.Next == "" {
-			return nil, cmp.Or(ctx.Err(), errNotS3)
 		}
 		for _, key := range page.Keys {
 			names = append(names, strings.TrimPrefix(key, c.bucket.Folder))
@@ -119,48 +130,52 @@ func (c *Client) List(ctx context.Context, prefix string) (names []string, err e
 	return nil, fmt.Errorf("the list has more than %d pages", maxPages)
 }
 
-// do returns an answer with the status 200, or an error. If the login names no region, the store's refusal can supply it.
-func (c *Client) do(ctx context.Context, method, key string, query url.Values, body []byte) (*http.Response, error) {
-	resp, err := c.send(ctx, method, key, query, body, cmp.Or(c.login.Region, defaultRegion))
-	if r, refused := errors.AsType[*refusal](err); refused && c.login.Region == "" && r.Region != "" && r.Region != defaultRegion {
-		return c.send(ctx, method, key, query, body, r.Region)
-	}
-	return resp, err
+type listPage struct {
+	XMLName   xml.Name `xml:"ListBucketResult"`
+	Keys      []string `xml:"Contents>Key"`
+	Truncated bool     `xml:"IsTruncated"`
+	Next      string   `xml:"NextContinuationToken"`
 }
 
-func (c *Client) send(ctx context.Context, method, key string, query url.Values, body []byte, region string) (*http.Response, error) {
-	address := url.URL{
-		Scheme: c.bucket.Scheme, Host: c.bucket.Host, Path: strings.TrimSuffix("/"+c.bucket.Name+"/"+key, "/"), RawQuery: strings.ReplaceAll(query.Encode(), "+", "%20"),
-	}
-	req, err := http.NewRequestWithContext(ctx, method, address.String(), bytes.NewReader(body))
+func readPage(body io.Reader) (page listPage, err error) {
+	text, err := io.ReadAll(io.LimitReader(body, maxPage))
 	if err != nil {
-		return nil, err
+		return page, err
 	}
-	if method == http.MethodPut {
-		sum := md5.Sum(body) //nolint:gosec // a bucket with Object Lock requires a checksum, and every store knows this one
-		req.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
-		req.Header.Set("Content-Type", "application/octet-stream")
+	if xml.Unmarshal(text, &page) != nil || page.Truncated && page.Next == "" {
+		return page, errNotS3
 	}
-	if len(body) > largeBody {
-		req.Header.Set("Expect", "100-continue")
+	return page, nil
+}
+
+// CheckListed returns an error unless [Client.List] with the prefix finds the file with the name. It accepts a refusal with the
+// status 403, because credentials that can only write are enough for uploads. A list can lag behind an upload, so CheckListed asks again
+// for a missing file.
+func (c *Client) CheckListed(ctx context.Context, prefix, name string) error {
+	for attempt := 1; ; attempt++ {
+		names, err := c.List(ctx, prefix)
+		switch {
+		case hasStatus(err, http.StatusForbidden) && c.hostHasBucket() && strings.HasSuffix(c.bucket.Host, ".amazonaws.com"):
+			return err // at this store, such a host name is always a mistake
+		case hasStatus(err, http.StatusForbidden), slices.Contains(names, name):
+			return nil
+		case err != nil:
+			return err
+		case !c.awaitRetry(ctx, attempt):
+			return c.explainHost(errors.New("the list of the bucket does not have the file"))
+		}
 	}
-	hash := sha256.Sum256(body)
-	err = sigv4.New(func(o *v4.SignerOptions) { o.DisableDoublePathEscape, o.AddPayloadHashHeader = true, true }).SignRequest(&sigv4.SignRequestInput{
-		Request: req, PayloadHash: hash[:], Service: "s3", Region: region,
-		Credentials: credentials.Credentials{
-			AccessKeyID: string(c.login.KeyID.Reveal()), SecretAccessKey: string(c.login.Key.Reveal()), SessionToken: string(c.login.Token.Reveal()),
-		},
-	})
-	if err != nil {
-		return nil, err
+}
+
+func (c *Client) hostHasBucket() bool {
+	return strings.HasPrefix(c.bucket.Host, strings.ToLower(c.bucket.Name)+".")
+}
+
+// explainHost adds advice to the error of a list if the bucket is also in the host name. A store then takes the whole path as the
+// name of a file, so it accepts uploads, and finds nothing to list.
+func (c *Client) explainHost(err error) error {
+	if !c.hostHasBucket() {
+		return err
 	}
-	resp, err := c.http.Do(req)
-	if failed, ok := errors.AsType[*url.Error](err); ok {
-		return nil, failed.Err // the caller names the bucket
-	}
-	if err != nil || resp.StatusCode == http.StatusOK {
-		return resp, err
-	}
-	defer resp.Body.Close()
-	return nil, readRefusal(resp)
+	return fmt.Errorf("%w; if the host name contains the bucket, remove it there, and find earlier uploads in the folder %s/%s", err, c.bucket.Name, c.bucket.Folder)
 }
