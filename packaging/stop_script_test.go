@@ -2,6 +2,7 @@ package packaging
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/internal/testenv"
@@ -54,5 +55,40 @@ func TestAPurgeDeletesNoDataOfAClusterVolume(t *testing.T) {
 	const want = "skep/csi/disks/busy/target/table"
 	if left := run(t, t.TempDir(), "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", purgeWithABusyVolume, script); left != want {
 		t.Errorf("left: %q, want %q", left, want)
+	}
+}
+
+// purgeWithVolumes purges a node that has the volumes of its arguments. The data of the volume disk is on a disk of its own. It prints
+// the output of the script and the files that are left.
+const purgeWithVolumes = `set -e
+for dir in /run /var/lib /var/log; do mount -t tmpfs tmpfs $dir; done
+mkdir stubs && ln -s /bin/true stubs/deb-systemd-helper && PATH=$PWD/stubs:$PATH
+cd /var/lib
+mkdir -p skep/keys skep/volumes /run/skep && touch skep/keys/identity.json
+for volume; do
+	mkdir -p skep/volumes/$volume/_data
+	[ $volume != disk ] || mount -t tmpfs disk skep/volumes/disk/_data
+	touch skep/volumes/$volume/volume.json skep/volumes/$volume/_data/table
+done
+sh "$0" purge 2>&1 | tail -n +2
+find . -path './skep*' \( -type f -o -empty \) | sort`
+
+func TestAPurgeKeepsTheVolumes(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, testenv.Root)
+	script, err := filepath.Abs("deb/postrm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const kept = `skep: the volumes are kept in /var/lib/skep/volumes; delete that directory if you no longer need their data
+./skep/volumes/db/_data/table
+./skep/volumes/db/volume.json
+./skep/volumes/disk/_data/table
+./skep/volumes/disk/volume.json`
+	for _, tt := range []struct{ consent, volumes, want string }{{"", "db disk", kept}, {"", "", ""}, {"yes", "db disk", ""}} {
+		args := []string{"env", "SKEP_PURGE_VOLUMES=" + tt.consent, "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", purgeWithVolumes, script}
+		if got := run(t, t.TempDir(), append(args, strings.Fields(tt.volumes)...)...); got != tt.want {
+			t.Errorf("volumes %q, consent %q: got\n%s\nwant\n%s", tt.volumes, tt.consent, got, tt.want)
+		}
 	}
 }
