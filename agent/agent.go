@@ -91,8 +91,14 @@ type Config struct {
 	OnAvailable func(task id.ID, available bool)
 	// PinnedVolumes returns the pinned volumes on the disk of this node: ids by name. May be nil.
 	PinnedVolumes func() (map[string]id.ID, error)
+	// UnpinnedVolumes returns the other volumes for the description of this node. May be nil.
+	UnpinnedVolumes func() map[string]string
 	// VolumesChanged receives a value when they have changed.
 	VolumesChanged <-chan struct{}
+	// Generations are the counters of these volumes. The agent keeps them. May be nil.
+	Generations Generations
+	// VolumeFindings may be nil.
+	VolumeFindings VolumeFindings
 	// HostRoutes returns the IPv4 networks to which the host has a route. May be nil.
 	HostRoutes func() ([]string, error)
 	// HostAddresses returns the IP addresses of the host. May be nil.
@@ -218,6 +224,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { a.describe(ctx, c); return nil })
 	g.Go(func() error { a.watchRuntime(ctx, w); return nil })
 	g.Go(func() error { a.watchLogDisk(ctx); return nil })
+	g.Go(func() error { a.keepGenerations(ctx, w, c); return nil })
+	g.Go(func() error { a.watchVolumes(ctx); return nil })
 	if a.spares != nil {
 		g.Go(func() error { a.spares.Run(ctx); return nil })
 	}
@@ -265,7 +273,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 		Cluster: a.cfg.Cluster, Node: a.cfg.Node, Hostname: a.cfg.Description.GetHostname(),
 		Runtime: a.cfg.Runtime, EndGuard: endGuard, ClusterVolumes: volumes, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
 		Report:    func(task id.ID, status *modelv1.TaskStatus) { c.Report(task, status) },
-		OnJournal: a.onJournal, OnUnresponsive: a.onUnresponsive,
+		OnJournal: a.onJournal, OnUnresponsive: a.onUnresponsive, OnGenerations: a.onGenerations,
 		OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnAvailable: a.cfg.OnAvailable, OnHistory: func() { wait.Notify(a.changed) },
 	})
 	if err != nil {

@@ -114,7 +114,7 @@ func (m *manager) handle(req *dispatchv1.SessionRequest) *dispatchv1.SessionResp
 		m.states[t] = r.GetStatus().GetState()
 	}
 	m.farewell = max(m.farewell, req.GetFarewell())
-	return &dispatchv1.SessionResponse{Heartbeat: req.GetHeartbeat(), Reports: req.GetReports().GetSequence()}
+	return &dispatchv1.SessionResponse{Heartbeat: req.GetHeartbeat(), Reports: req.GetReports().GetSequence(), FarewellCommitted: req.GetFarewell() != 0}
 }
 
 func (m *manager) state(t id.ID) modelv1.TaskState {

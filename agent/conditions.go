@@ -19,7 +19,10 @@ type conditions struct {
 	tasks   []*modelv1.UnresponsiveTask
 	peers   *dispatchv1.PeerReport
 	logDisk *modelv1.LogDiskFault
-	session *session.Client // nil while the agent does not run
+	// misplaced and deletions are the findings about anonymous volumes.
+	misplaced []*modelv1.MisplacedData
+	deletions *dispatchv1.VolumeDeletions
+	session   *session.Client // nil while the agent does not run
 }
 
 // set adds a condition, or changes its message.
@@ -57,7 +60,9 @@ func (c *conditions) change(kind modelv1.NodeConditionType, next *modelv1.NodeCo
 // send passes the current state to the session, if there is one. The caller holds c.mu.
 func (c *conditions) send() {
 	if c.session != nil {
-		c.session.SetConditions(&dispatchv1.NodeConditions{Conditions: c.list, UnresponsiveTasks: c.tasks, Peers: c.peers, LogDiskFault: c.logDisk})
+		c.session.SetConditions(&dispatchv1.NodeConditions{
+			Conditions: c.list, UnresponsiveTasks: c.tasks, Peers: c.peers, LogDiskFault: c.logDisk, MisplacedData: c.misplaced, Deletions: c.deletions,
+		})
 	}
 }
 

@@ -170,6 +170,9 @@ func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription
 		d.Images = a.spares.Inventory()
 	}
 	a.addVolumes(d)
+	if a.cfg.Generations != nil {
+		d.VolumeGenerations = a.cfg.Generations.Generations()
+	}
 	a.addRoutes(d)
 	a.addAddresses(d)
 	if a.cfg.DataAddress != nil {
@@ -208,9 +211,12 @@ func (a *Agent) addAddresses(d *modelv1.NodeDescription) {
 	d.Addresses = a.addresses
 }
 
-// addVolumes adds the pinned volumes to the description. Without them, no task that expects data in
+// addVolumes adds the volumes to the description. Without the pinned ones, no task that expects data in
 // one is placed here, and after a restore, new pinned volumes wait for the next description.
 func (a *Agent) addVolumes(d *modelv1.NodeDescription) {
+	if a.cfg.UnpinnedVolumes != nil {
+		d.UnpinnedVolumes = a.cfg.UnpinnedVolumes()
+	}
 	if a.cfg.PinnedVolumes == nil {
 		return
 	}

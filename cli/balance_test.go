@@ -80,8 +80,6 @@ func TestADryRunShowsHowServicesReplaceTheirTasks(t *testing.T) {
 func TestSwarmUpdateTurnsAutomaticBalanceOn(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	check(t, clitest.Run(t, s, "swarm", "update", "--balance", "auto"), 1, "", "--balance needs feature level 2")
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2}
 	for text, want := range map[string]bool{" Auto\r": true, "off": false} {
 		check(t, clitest.Run(t, s, "swarm", "update", "--balance", text), 0, "Swarm updated.\n")
 		if got := s.Cluster.GetCluster().GetSpec().GetAutoBalance(); got != want {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -15,9 +14,6 @@ func TestAnUpdateWithCanariesReturnsBeforeItsPromotion(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddNetworks().AddPing()
 	run := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line+" ping")...) }
-	check(t, run("update --canary 5 --force"), 1, "", "--canary needs feature level 5")
-	check(t, run("promote"), 1, "", "service promote needs feature level 5")
-	s.Cluster.FeatureLevel.Level = featurelevel.Fifth
 	check(t, run("update --canary 0 --force"), iostreams.ExitUsage, "", "at least 1")
 	check(t, run("update --canary 5 --force"), 0, "ping\n", "The canaries wait for: ctl service promote ping")
 	check(t, run("promote --to 6"), 0, "ping\n", "The canaries wait for")
@@ -42,7 +38,6 @@ func TestARepeatedPromotionJoinsOnlyItsOwnUpdate(t *testing.T) {
 		"a rollback":     {"", 0, 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, 1},
 	} {
 		s := clitest.ThreeManagers().AddNetworks().AddPing()
-		s.Cluster.FeatureLevel.Level = featurelevel.Fifth
 		svc := s.Services[0].GetService()
 		svc.Target, svc.Canaries, svc.Update = svc.GetCurrent()+1, c.canaries, &modelv1.UpdateStatus{State: c.state, WaitsSince: c.passed}
 		r := clitest.Run(t, s, strings.Fields("service promote --detach "+c.flags+" ping")...)
@@ -64,8 +59,6 @@ func TestACanaryMeetsNoHealthyDependencyBeforeItsPromotion(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
 	s.write("shop.yml", canaryFile)
-	check(t, s.run("deploy", "shop"), 1, "", "a canary needs feature level 5")
-	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
 	wantInOrder(t, s.run("deploy", "shop").Err, "4 out of 4 services")
 	s.write("shop.yml", strings.ReplaceAll(canaryFile, `:1"`, `:2"`))
 	wantInOrder(t, s.run("diff", "shop").Out, "~ update: all tasks -> 1 until the promotion")
@@ -78,7 +71,6 @@ func TestACanaryMeetsNoHealthyDependencyBeforeItsPromotion(t *testing.T) {
 func TestNoServiceIsPrunedWhileAnOldVersionWaitsForAPromotion(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
-	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
 	s.write("shop.yml", canaryFile+"  cache: {image: cache, deploy: *quick}\n")
 	wantInOrder(t, s.run("deploy", "shop").Err, "5 out of 5 services")
 	s.write("shop.yml", strings.ReplaceAll(canaryFile, "api:1", "api:2"))
@@ -105,7 +97,6 @@ func TestAnExtensionInTheWrongPlaceIsNotIgnored(t *testing.T) {
 func TestAServiceKeepsTheExtensionKeysOfTheOneThatItExtends(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
-	s.swarm.Cluster.FeatureLevel.Level = featurelevel.Fifth
 	s.write("shop.yml", "services: {a: {image: db, x-skep: {exclusive: true}}, b: {extends: a, x-skep: {canary: 1}}}")
 	wantInOrder(t, s.run("diff", "shop").Out, "service shop_b", "x-skep.exclusive")
 }

@@ -6,13 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -212,25 +210,6 @@ func TestDetachAsksWhetherTheLostHostIsOff(t *testing.T) {
 	}
 }
 
-func TestOlderManagersServeLocalVolumesAndGetNoSettingOfClusterVolumes(t *testing.T) {
-	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
-	raiseToLevelFour(s)
-	s.AddVolume(0, "data", 0)
-	for _, verb := range []string{"CreateClusterVolume", "ListClusterVolumes", "GetClusterVolume", "UpdateClusterVolume"} {
-		s.Fail[verb] = slices.Repeat([]error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}, 20)
-	}
-	for _, line := range []string{"ls --cluster", "create -d d.io data", "update --failover data", "detach data", "rm --keep-data data"} {
-		check(t, runWords(t, s, "volume "+line), 1, "", "an older version, which has no cluster volumes")
-	}
-	for _, line := range []string{"ls", "ls -q", "inspect data", "rm data"} {
-		check(t, runWords(t, s, "volume "+line), 0, "data")
-	}
-	for _, line := range []string{"create --mode global --csi-node d.io alpine", "update --csi-controller d.io ping", "update --mount-add type=cluster,src=data,dst=/d ping"} {
-		check(t, runWords(t, s, "service "+line), 1, "", "needs feature level 5")
-	}
-}
-
 const storageStack = `services:
   disks:
     image: driver
@@ -249,9 +228,6 @@ func TestAStackRunsADriverAndMountsAClusterVolumeThatItNeverDeletes(t *testing.T
 	v := st.swarm.AddClusterVolume("data-1").GetVolume()
 	v.Spec.Labels = map[string]string{"com.docker.stack.namespace": "shop"}
 	st.write("shop.yml", storageStack)
-	check(t, st.run("deploy", "-d", "shop"), 1, "", "a CSI driver needs feature level 5", "a cluster volume needs feature level 5")
-	st.wantNoChange()
-	st.swarm.Cluster.FeatureLevel.Level = 5
 	check(t, st.run("deploy", "-d", "shop"), 0, "Creating service shop_disks")
 	check(t, runWords(t, st.swarm, "service inspect shop_disks"), 0, `"CSINode": "d.io"`)
 	check(t, runWords(t, st.swarm, "service inspect shop_db -f {{.Spec.TaskTemplate.ContainerSpec.Mounts}}"), 0, "cluster data-{{.Task.Slot}} /data")
@@ -277,7 +253,6 @@ func TestAStackCannotDefineAClusterVolume(t *testing.T) {
 		"x-skep.csi-node: want the name of a CSI driver":              {"csi-node: d.io", "csi-node: true"},
 	} {
 		st := newStackTest(t)
-		st.swarm.Cluster.FeatureLevel.Level = 5
 		st.write("shop.yml", strings.Replace(storageStack, edit[0], edit[1], 1))
 		check(t, st.run("deploy", "-d", "shop"), 1, "", want)
 		st.wantNoChange()

@@ -44,8 +44,8 @@ func TestUnknownOutcomeIsRetried(t *testing.T) {
 		rpc.Errorf(errdefs.ErrUnavailable, "election in progress"),
 	}
 	check(t, clitest.Run(t, s, "service", "create", "--name", "web", "-d", "--no-resolve-image", "alpine"), 0, "\n")
-	if len(s.Services) != 1 || len(s.Calls) != 3 {
-		t.Errorf("got %d services after calls %v, want 1 after 3 calls", len(s.Services), s.Calls)
+	if len(s.Services) != 1 || len(s.Calls) != 4 {
+		t.Errorf("got %d services after calls %v, want 1 after the read of the level and 3 attempts", len(s.Services), s.Calls)
 	}
 }
 
@@ -56,8 +56,8 @@ func TestRefusalIsNotRetried(t *testing.T) {
 	check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", "alpine"), 1, "",
 		"ctl: The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.\n",
 		"ctl: hint: unreachable managers: dev02 (192.0.2.2:2377); 1 of the 2 needed answer\n")
-	if len(s.Calls) != 1 {
-		t.Errorf("calls %v, want one", s.Calls)
+	if len(s.Calls) != 2 {
+		t.Errorf("calls %v, want the read of the level and one attempt", s.Calls)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestInterruptDoesNotStopTheOperation(t *testing.T) {
 	time.AfterFunc(0, func() {
 		for { // the watch is open once the service exists
 			waiting := false
-			s.Edit(func(s *clitest.Swarm) { waiting = len(s.Calls) > 1 })
+			s.Edit(func(s *clitest.Swarm) { waiting = len(s.Calls) > 2 })
 			if waiting {
 				interrupt()
 				return

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/backupspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -107,6 +108,37 @@ func TestCompromisedListsTheSecretsToRotate(t *testing.T) {
 		"    ctl secret rotate key9 FILE\n    ctl secret rotate key10 FILE\n")
 	if strings.Contains(r.Out, "later") {
 		t.Errorf("printed a secret that the manager could not read: %s", r.Out)
+	}
+}
+
+func TestCompromisedAdvisesNoRotationForTheSecretsOfBackups(t *testing.T) {
+	t.Parallel()
+	s := withAutolock(withRootViews(activeRecovery(stepOut, nil), finishedRecovery()))
+	s.Cluster.Cluster.Spec.Backup = &modelv1.BackupSchedule{Repository: "s3:host/swarm", Login: backupspec.SwarmLogin}
+	for _, name := range []string{"db-key", "db-login", "files-key", "shared", backupspec.SwarmLogin} {
+		s.Files = append(s.Files, &modelv1.File{Id: clitest.ID(name), Kind: modelv1.FileKind_FILE_KIND_SECRET, Spec: &modelv1.FileSpec{Name: name}})
+	}
+	add := func(name, image, password, login string) {
+		s.Services = append(s.Services, &controlv1.ServiceView{
+			Service: &modelv1.Service{Id: clitest.ID(name), Spec: &modelv1.ServiceSpec{Name: name}},
+			Template: &modelv1.TaskTemplate{
+				Secrets: []*modelv1.FileReference{{Name: password, Target: backupspec.PasswordFile}, {Name: login, Target: backupspec.LoginFile}},
+				Container: &modelv1.ContainerSpec{
+					Image: image, Args: backupspec.Task{Action: backupspec.Save, Repository: "s3:host/volumes"}.Args(),
+					Mounts: []*modelv1.Mount{{Target: backupspec.TempDir}, {Source: "data", Target: "/data/data"}},
+				},
+			},
+		})
+	}
+	add("db-backup", backupspec.Image, "db-key", "db-login")
+	add("files-backup", backupspec.Image, "files-key", "shared")
+	add("web", "alpine", "shared", "shared")
+	const flags = " --repository NEW_LOCATION --login-file FILE --key-file NEW_KEY data\n"
+	const want = "a new location, then run:\n    ctl volume backup create --name db" + flags + "    ctl volume backup create --name files" + flags +
+		"dev02 could read these secrets of services. Change the passwords and keys in them, then run:\n" +
+		"    ctl secret rotate shared FILE\n    ctl swarm update --backup-login-file FILE\n"
+	if r := clitest.Run(t, s, "node", "rm", "--compromised", "--force", "dev02"); r.Code != 0 || !strings.HasSuffix(r.Out, want) {
+		t.Errorf("got exit %d and\n%s%s\nwant the end\n%s", r.Code, r.Out, r.Err, want)
 	}
 }
 

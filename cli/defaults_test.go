@@ -6,18 +6,13 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 func TestUpdateListsChangedDefaults(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
 	s.DefaultsChanged = []string{"the capability NET_RAW is dropped"}
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 1}
 	check(t, clitest.Run(t, s, "service", "create", "--name", "web", "-d", "--no-resolve-image", "alpine"), 0, "\n")
-	check(t, clitest.Run(t, s, "service", "update", "-d", "--defaults", "latest", "web"), 1, "",
-		"ctl: --defaults needs feature level 2, and the swarm is at level 1\n", "ctl: hint: ")
-	s.Cluster.FeatureLevel.Level = 2
 	check(t, clitest.Run(t, s, "service", "update", "-d", "--defaults", "old", "web"), 2, "", `--defaults "old": want "latest"`)
 	check(t, clitest.Run(t, s, "service", "update", "-d", "--defaults", "latest", "web"), 0, "web\n", "defaults: the capability NET_RAW is dropped\n")
 	if r := clitest.Run(t, s, "service", "update", "-d", "--replicas", "2", "web"); r.Err != "" {
@@ -28,9 +23,9 @@ func TestUpdateListsChangedDefaults(t *testing.T) {
 // TestSwarmUpdateRaisesTheFeatureLevelFirst uses managers that do not know the call, so its error shows that it came first.
 func TestSwarmUpdateRaisesTheFeatureLevelFirst(t *testing.T) {
 	t.Parallel()
-	s := clitest.ThreeManagers() // at feature level 1
+	s := clitest.ThreeManagers()
 	r := clitest.Run(t, s, "swarm", "update", "--default-network", "isolated", "--feature-level", "latest")
-	check(t, r, 1, "", "this manager or the leader runs an older version: upgrade all managers first")
+	check(t, r, 1, "", "RaiseFeatureLevel")
 	r = clitest.Run(t, s, "swarm", "update", "--lease", "3s", "--feature-level", "latest")
 	check(t, r, 2, "", "--lease 3s: want at least 3 heartbeats of 2s")
 }
@@ -38,23 +33,10 @@ func TestSwarmUpdateRaisesTheFeatureLevelFirst(t *testing.T) {
 func TestTheContainerDefaultsAreASetting(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2}
-	check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", "latest"), 1, "", "--container-defaults needs feature level 3")
-	s.Cluster.FeatureLevel.Level = 3
 	check(t, clitest.Run(t, s, "info"), 0, " Container Defaults: 1\n")
-	for _, tt := range []struct{ text, want string }{{"latest", "2"}, {"1", "1"}, {"2", "2"}} {
+	for _, tt := range []struct{ text, want string }{{"latest", "3"}, {"1", "1"}, {"2", "2"}} {
 		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", tt.text), 0, "Swarm updated.\n")
 		check(t, clitest.Run(t, s, "info", "--format", "{{.Swarm.Cluster.ContainerDefaults}}"), 0, tt.want+"\n")
-	}
-	s.Cluster.FeatureLevel.Level = 5
-	check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", "3"), 1, "", "version 3 of the container defaults needs feature level 6")
-	for _, tt := range []struct {
-		level uint32
-		want  string
-	}{{5, "2\n"}, {6, "3\n"}} {
-		s.Cluster.FeatureLevel.Level = tt.level
-		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", "latest"), 0, "Swarm updated.\n")
-		check(t, clitest.Run(t, s, "info", "--format", "{{.Swarm.Cluster.ContainerDefaults}}"), 0, tt.want)
 	}
 	for _, text := range []string{"0", "4", "new"} {
 		check(t, clitest.Run(t, s, "swarm", "update", "--container-defaults", text), 2, "", "want 1 to 3, or latest")
@@ -73,9 +55,6 @@ func TestInspectShowsWhetherNewPrivilegesAreForbidden(t *testing.T) {
 		}
 	}
 	create := []string{"service", "create", "--name", "web", "-d", "--no-new-privileges", "alpine"}
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2}
-	check(t, clitest.Run(t, s, create...), 1, "", "--no-new-privileges needs feature level 3")
-	s.Cluster.FeatureLevel.Level = 3
 	check(t, clitest.Run(t, s, create...), 0, "\n")
 	s.Services[0].Template.Defaults = 2
 	want(true)

@@ -19,7 +19,6 @@ import (
 // drainingSwarm returns a swarm at level 4 in which web.1 must leave dev01, and that task.
 func drainingSwarm() (*clitest.Swarm, *controlv1.TaskView) {
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 4}
 	s.Add(&modelv1.ServiceSpec{Name: "web", Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 2}}},
 		&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "web"}})
 	s.Nodes[0].Node.LeaveBy, s.Tasks[0].MustLeave = clitest.Ago(-time.Minute), true
@@ -63,7 +62,6 @@ func TestNodeUpdateRefusesADeadlineThatCannotApply(t *testing.T) {
 		check(t, updateDev01(t, s, "--availability drain --deadline="+text), 2, "", "or never")
 	}
 	check(t, updateDev01(t, s, "--deadline 1m"), 2, "", "repeat it: ctl node update --availability drain --deadline TIME dev01")
-	check(t, updateDev01(t, s, "--availability drain --deadline never"), 1, "", "--deadline needs feature level 4")
 	if s.NodeUpdate != nil {
 		t.Errorf("sent %v", s.NodeUpdate)
 	}
@@ -163,7 +161,6 @@ func TestADrainSucceedsAfterItsDeadlineAlsoIfNoManagerAnswers(t *testing.T) {
 
 func TestSwarmUpdateSetsTheDeadlineOfDrains(t *testing.T) {
 	t.Parallel()
-	check(t, clitest.Run(t, clitest.ThreeManagers(), "swarm", "update", "--drain-deadline", "1m"), 1, "", "--drain-deadline needs feature level 4")
 	s, _ := drainingSwarm()
 	check(t, clitest.Run(t, s, "swarm", "update", "--drain-deadline", "soon"), 2, "", "or never")
 	for _, text := range []string{"1m30s", "never"} {

@@ -33,7 +33,6 @@ func TestServiceFenceShowsTheNewestToken(t *testing.T) {
 func TestSwarmUpdateSetsTheExclusiveGracePeriod(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2}
 	check(t, clitest.Run(t, s, "swarm", "update", "--exclusive-grace", "1m"), 0, "Swarm updated.\n")
 	if got := s.Cluster.GetCluster().GetSpec().GetExclusiveGrace(); got != 60_000_000_000 {
 		t.Errorf("exclusive grace period %d ns, want a minute", got)
@@ -42,14 +41,4 @@ func TestSwarmUpdateSetsTheExclusiveGracePeriod(t *testing.T) {
 	for _, text := range []string{"1ms", "2h", "-1s", "x"} {
 		check(t, clitest.Run(t, s, "swarm", "update", "--exclusive-grace="+text), 2, "", "--exclusive-grace")
 	}
-}
-
-// TestExclusiveServicesNeedTheFeatureLevel: a leader of the first version would store the setting without any effect.
-func TestExclusiveServicesNeedTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	s := clitest.ThreeManagers() // at feature level 1
-	check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", "--exclusive", "--name", "db", "postgres:17"), 1, "",
-		"--exclusive needs feature level 2, and the swarm is at level 1")
-	check(t, clitest.Run(t, s, "swarm", "update", "--exclusive-grace", "1m"), 1, "", "--exclusive-grace needs feature level 2, and the swarm is at level 1")
-	check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", "--exclusive=false", "--name", "web", "alpine"), 0, "")
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -15,7 +14,7 @@ func floatingSwarm(candidates int) *clitest.Swarm {
 	for _, n := range s.Nodes[:candidates] {
 		a.Candidates = append(a.Candidates, n.GetNode().GetId())
 	}
-	s.Cluster.FeatureLevel, s.Cluster.Cluster.FloatingAddresses = &controlv1.FeatureLevelStatus{Level: 5}, []*modelv1.FloatingAddress{a}
+	s.Cluster.Cluster.FloatingAddresses = []*modelv1.FloatingAddress{a}
 	s.Nodes[0].Node.Description.FloatingAddresses = []string{a.GetAddress()}
 	return s
 }
@@ -34,8 +33,6 @@ func TestSwarmUpdateAddsAndRemovesFloatingAddresses(t *testing.T) {
 	check(t, run("--address-add 192.0.2.10"), 0, "Swarm updated.\n", `"192.0.2.10,constraint=node.id!=a" is now "192.0.2.10"`)
 	check(t, run("--address-rm 192.0.2.10 --address-add address=192.0.2.11,announce=false"), 0, "Swarm updated.\n")
 	check(t, clitest.Run(t, s, "info"), 0, " Floating Addresses:\n  192.0.2.11,announce=false\n")
-	s = clitest.ThreeManagers()
-	check(t, run("--address-add 192.0.2.10"), 1, "", "needs feature level 5")
 }
 
 func TestAReadyNodeShowsItsFloatingAddresses(t *testing.T) {

@@ -109,12 +109,8 @@ func swarmFor(name string) *clitest.Swarm {
 	if name == "token.txt" {
 		s.AddTokens()
 	}
-	if slices.Contains([]string{"network.txt", "port.txt", "dns.txt", "health.txt", "limits.txt", "devices.txt", "stack.txt"}, name) {
+	if slices.Contains([]string{"network.txt", "port.txt", "limited_ports.txt", "dns.txt", "health.txt", "limits.txt", "devices.txt", "stack.txt"}, name) {
 		s.AddNetworks()
-	}
-	if name == "limited_ports.txt" {
-		s.AddNetworks()
-		s.Cluster.FeatureLevel.Level = 6
 	}
 	if name == "narrow.txt" {
 		addLongNames(s)

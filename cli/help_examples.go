@@ -13,7 +13,7 @@ var guides = []man.Guide{
 		},
 		{
 			Purpose: "Run a database with a secret, and keep it on the node that has its volume.",
-			Line:    "ctl service create --name db --secret db-password --env POSTGRES_PASSWORD_FILE=/run/secrets/db-password --mount type=volume,source=db,target=/var/lib/postgresql/data,volume-opt=pin=true postgres:17",
+			Line:    "ctl service create --name db --secret db-password --env POSTGRES_PASSWORD_FILE=/run/secrets/db-password --mount type=volume,source=db,target=/var/lib/postgresql/data postgres:17",
 		},
 		{
 			Purpose: "Spread the replicas over zones, and limit the memory of each replica.",

@@ -11,7 +11,6 @@ import (
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -62,7 +61,6 @@ func swarmForExample(t *testing.T, command string) *clitest.Swarm {
 		return swarmFor("fresh.txt")
 	}
 	s := withProgram(exits(0, ""))
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: featurelevel.Sixth}
 	s.Explanation = &controlv1.ExplainResponse{}
 	run := func(line string) {
 		check(t, clitest.Run(t, s, strings.Fields(line)...), 0, "")

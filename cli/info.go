@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/imagetrust"
@@ -199,15 +198,15 @@ type clusterInfo struct {
 	SpareImages bool `json:",omitempty"`
 	// DrainDeadline is the deadline of drains whose requests have none. It is negative for never.
 	DrainDeadline time.Duration `json:",omitempty"`
-	// ContainerDefaults is the version of the defaults of new services. It is 0 below feature level 3.
+	// ContainerDefaults is the version of the defaults of new services.
 	ContainerDefaults uint32 `json:",omitempty"`
 	// ImageTrust is "warn" or "enforce" if the swarm has rules for images.
 	ImageTrust string `json:",omitempty"`
-	// TrustDomain is that of the services with an identity. It is empty below feature level 4.
+	// TrustDomain is that of the services with an identity.
 	TrustDomain string `json:",omitempty"`
 	// DefaultUserns is "private" if new services get user namespaces.
 	DefaultUserns string `json:",omitempty"`
-	// The network settings are empty below feature level 2. DataPathEncryption is on or off,
+	// DataPathEncryption is on or off,
 	// DefaultNetwork is isolated or host. DataPathMTU is 0 if the MTU of the hosts applies.
 	DefaultAddrPool    []string `json:",omitempty"`
 	SubnetSize         uint32   `json:",omitempty"`
@@ -284,22 +283,16 @@ func (s *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
 	s.Cluster, s.LogTime = newClusterInfo(g.GetCluster()), formatter.LogTime(g.GetLogTimeAhead())
 	s.Cluster.JoinTokens, s.Cluster.Backups = newJoinTokens(g), newBackupInfo(g, now)
 	s.Cluster.FeatureLevel = newFeatureLevelInfo(g.GetFeatureLevel())
-	if g.GetFeatureLevel().GetLevel() >= featurelevel.Second {
-		s.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())
-		s.Cluster.DefaultNetwork = clusterspec.DefaultNetwork(g.GetCluster().GetSpec())
-	}
-	if g.GetFeatureLevel().GetLevel() >= featurelevel.Third {
-		s.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
-	}
+	s.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())
+	s.Cluster.DefaultNetwork = clusterspec.DefaultNetwork(g.GetCluster().GetSpec())
+	s.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
 	for _, a := range g.GetCluster().GetFloatingAddresses() {
 		s.Cluster.FloatingAddresses = append(s.Cluster.FloatingAddresses, floatingspec.Format(a))
 	}
 	if trust := g.GetCluster().GetImageTrust(); len(trust.GetRules()) > 0 {
 		s.Cluster.ImageTrust = imagetrust.Mode(trust)
 	}
-	if featurelevel.OfCluster(g.GetCluster()) >= featurelevel.Fourth {
-		s.Cluster.TrustDomain = identityspec.TrustDomain(g.GetCluster())
-	}
+	s.Cluster.TrustDomain = identityspec.TrustDomain(g.GetCluster())
 	if mode := g.GetCluster().GetSpec().GetDefaultUserns(); mode == modelv1.Userns_USERNS_PRIVATE {
 		s.Cluster.DefaultUserns = containerspec.UsernsName(mode)
 	}

@@ -28,15 +28,3 @@ func TestInfoShowsTheAgeOfTheLastBackup(t *testing.T) {
 		}
 	}
 }
-
-// An older leader would store the new fields without acting on them.
-func TestBackupsAndGoneNodesNeedFeatureLevelThree(t *testing.T) {
-	t.Parallel()
-	s := clitest.ThreeManagers()
-	check(t, clitest.Run(t, s, "swarm", "update", "--backup-every", "24h", "--backup-recipient", "age10485grkaaph0kq8e88jk6jypr07amq3czxdrsgh5hmdpfy3dzghq3z778p"),
-		1, "", "a schedule for backups needs feature level 3")
-	check(t, clitest.Run(t, s, "swarm", "token", "create", "--role", "worker", "--gone-after", "1h"), 1, "", "--gone-after needs feature level 3")
-	if s.Cluster.GetCluster().GetSpec().GetBackup() != nil || len(s.Tokens) > 0 {
-		t.Error("a request was sent")
-	}
-}

@@ -7,23 +7,15 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 )
 
-func TestAMinimumNeedsLevelSixAndStaysUntilItIsRemoved(t *testing.T) {
+func TestAMinimumStaysUntilItIsRemoved(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	raiseToLevelFour(s)
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
 	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
 	const create = "create -d --no-resolve-image --name db --replicas 3 --min-available 2 alpine"
-	check(t, service(create), 1, "", "--min-available needs feature level 6")
-	if r := service("create -d --no-resolve-image --name web --min-available 0 alpine"); r.Code != 0 {
-		t.Errorf("no minimum below level 6: %s", r.Err)
-	}
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
 	for _, tt := range []struct {
 		line string
 		want bool

@@ -162,34 +162,6 @@ Services:
 	check(t, run("ls", "--format", "{{.Name}} {{.IPv6}}"), 0, "back false\ndual true\nfront true\n")
 }
 
-func TestNetworksNeedTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	s := clitest.ThreeManagers().AddPing().AddNetworks()
-	s.Cluster.FeatureLevel = nil // a manager of the first version, which ignores the fields
-	for line, want := range map[string]string{
-		"service create -d --network front alpine":       "--network needs feature level 2",
-		"service create -d --endpoint-mode dnsrr alpine": "--endpoint-mode needs feature level 2",
-		"service update -d --network-add front ping":     "--network-add needs feature level 2",
-		"service create -d --publish 80 alpine":          "--publish needs feature level 2",
-		"service update -d --publish-add 80 ping":        "--publish-add needs feature level 2",
-		"service create -d --dns 192.0.2.53 alpine":      "--dns needs feature level 2",
-		"service update -d --dns-option-add rotate ping": "--dns-option-add needs feature level 2",
-		"swarm update --data-path-encryption off":        "--data-path-encryption needs feature level 2",
-		"swarm update --data-path-port 7789":             "--data-path-port needs feature level 2",
-		"swarm update --data-path-mtu 1400":              "--data-path-mtu needs feature level 2",
-		"swarm update --default-network isolated":        "--default-network needs feature level 2",
-		"swarm update --default-addr-pool 172.20.0.0/16": "--default-addr-pool needs feature level 2",
-	} {
-		check(t, clitest.Run(t, s, strings.Fields(line)...), 1, "", want)
-	}
-	check(t, clitest.Run(t, s, "swarm", "update", "--default-network", "host"), 0, "Swarm updated.\n") // no change
-	for _, line := range []string{"--network host", "--network Host --endpoint-mode vip"} {
-		check(t, clitest.Run(t, s, strings.Fields("service create -d --no-resolve-image "+line+" alpine")...), 0, "")
-	}
-	s.Fail["ListNetworks"] = []error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}
-	check(t, clitest.Run(t, s, "network", "ls"), 1, "", "ctl: this manager or the leader runs an older version, which has no networks\nctl: hint: upgrade all managers first\n")
-}
-
 func TestTheEncryptionOfTheDataPathIsASetting(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddNetworks()

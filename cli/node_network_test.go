@@ -46,7 +46,6 @@ Container Network:
   - dev03 (192.0.2.3) has not answered yet: its UDP port 51820 may be blocked
 `, 3},
 		{"--pretty", nil, down, "\nContainer Network:\n Not available:         node dev01 is down: host going down\n", 3},
-		{"--pretty", nil, rpc.Errorf(errdefs.ErrNotImplemented, "unknown method"), "Not available:         the manager runs an older version, which cannot ask nodes for it\n", 3},
 		{"--format {{json.Network}}", answer, nil, `{"Encryption":"kernel","UDPPort":51820,"Peers":[` +
 			`{"Name":"dev02","Number":2,"Addr":"192.0.2.2","LastHandshake":"2026-03-01T11:59:46Z","ReceivedBytes":1048576,"SentBytes":2048},` +
 			`{"Name":"node 3","Number":3,"Addr":"192.0.2.3","ReceivedBytes":0,"SentBytes":0}],"Faults":["dev03`, 3},

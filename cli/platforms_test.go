@@ -9,12 +9,10 @@ import (
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// withPlatforms gives a swarm managers of a level, and a registry with the images app:1 and app:2.
-func withPlatforms(s *clitest.Swarm, level uint32) *clitest.Swarm {
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: level, Available: level, Newest: level}
+// withPlatforms gives a swarm a registry with the images app:1 and app:2.
+func withPlatforms(s *clitest.Swarm) *clitest.Swarm {
 	s.Digests = map[string]string{"app:1": "sha256:" + strings.Repeat("1", 64), "app:2": "sha256:" + strings.Repeat("2", 64)}
 	s.Platforms = []string{"linux/arm64/v8", "linux/amd64"}
 	return s
@@ -29,7 +27,7 @@ func wantPlatforms(t *testing.T, s *clitest.Swarm, after, want string) {
 
 func TestAServiceGetsThePlatformsOfEachNewImage(t *testing.T) {
 	t.Parallel()
-	s := withPlatforms(clitest.ThreeManagers(), 4)
+	s := withPlatforms(clitest.ThreeManagers())
 	run := func(command, want string) {
 		t.Helper()
 		check(t, clitest.Run(t, s, strings.Fields("service "+command)...), 0, "")
@@ -46,14 +44,14 @@ func TestAServiceGetsThePlatformsOfEachNewImage(t *testing.T) {
 	run("update -d --image app@"+s.Digests["app:2"]+" web", "linux/riscv64")
 	s.Fail["ResolveImage"] = []error{rpc.Errorf(errdefs.ErrFailedPrecondition, "connection refused")}
 	run("update -d --image app:1 web", "")
-	s = withPlatforms(clitest.ThreeManagers(), 3)
-	run("create -d --name web app:1", "")
 }
 
 func TestPlatformsChangeNoUnchangedStack(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
-	withPlatforms(s.swarm, 3)
+	withPlatforms(s.swarm)
+	platforms := s.swarm.Platforms
+	s.swarm.Platforms = nil
 	deploy := func(image, want string, args ...string) {
 		t.Helper()
 		s.write("shop.yml", "services: {web: {image: '"+image+"'}}")
@@ -69,7 +67,7 @@ func TestPlatformsChangeNoUnchangedStack(t *testing.T) {
 		}
 	}
 	deploy("app:1", "")
-	withPlatforms(s.swarm, 4)
+	s.swarm.Platforms = platforms
 	deployAgain("app:1", "")
 	deploy("app:2", "linux/amd64 linux/arm64")
 	deployAgain("app:2", "linux/amd64 linux/arm64")

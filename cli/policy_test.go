@@ -4,18 +4,12 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/featurelevel"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 func TestFlagsSetThePreparationAndAGrowingDelay(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
 	flags := []string{"--update-prepare=false", "--rollback-prepare=false", "--restart-max-delay=1m"}
-	for _, flag := range flags {
-		check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", flag, "alpine"), 1, "", "needs feature level 4")
-	}
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: featurelevel.Fourth}
 	check(t, clitest.Run(t, s, "service", "create", "-d", "--no-resolve-image", "--name", "db", flags[0], flags[1], flags[2], "alpine"), 0, "")
 	check(t, clitest.Run(t, s, "service", "inspect", "--pretty", "db"), 0, "Rollback prepare:")
 	check(t, clitest.Run(t, s, "service", "update", "-d", "--rollback-prepare", "db"), 0, "")

@@ -8,7 +8,7 @@ import (
 	"github.com/skep-project/skep/cli/clitest"
 )
 
-func TestPortForwardFailsAtOnceForAPortInUseOrAnOlderManager(t *testing.T) {
+func TestPortForwardFailsAtOnceForAPortInUseOrARefusingManager(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -18,6 +18,6 @@ func TestPortForwardFailsAtOnceForAPortInUseOrAnOlderManager(t *testing.T) {
 	_, used, _ := strings.Cut(l.Addr().String(), ":")
 	s := clitest.ThreeManagers()
 	check(t, clitest.Run(t, s, "port-forward", "db", "0:80", used+":81"), 1, "", l.Addr().String(), "0:81 chooses a free one")
-	check(t, clitest.Run(t, s, "port-forward", "db", "0:80"), 1, "", "this manager runs an older version")
+	check(t, clitest.Run(t, s, "port-forward", "db", "0:80"), 1, "", "method Forward not implemented")
 	check(t, clitest.Run(t, s, "port-forward", "db"), 2, "", "want a service or task")
 }

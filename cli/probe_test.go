@@ -6,17 +6,13 @@ import (
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 )
 
-func TestAProbeNeedsLevelFiveAndReplacesTheCommand(t *testing.T) {
+func TestAProbeReplacesTheCommand(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	raiseToLevelFour(s)
 	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
 	const create = "create -d --no-resolve-image --name app --health-retries 7 --health-http 8080/up alpine"
-	check(t, service(create), 1, "", "--health-http needs feature level 5")
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
 	for _, tt := range []struct{ line, want string }{
 		{create, "HTTP 8080/up"},
 		{"update -d --health-interval 5s app", "HTTP 8080/up"},
@@ -33,8 +29,8 @@ func TestAProbeNeedsLevelFiveAndReplacesTheCommand(t *testing.T) {
 		if containerspec.DescribeCheck(h) != tt.want || h.GetRetries() != 7 {
 			t.Errorf("%s: got %v, want %q with 7 retries", tt.line, h, tt.want)
 		}
-		if level := featurelevel.OfTemplate(template); h.GetProbe() != nil && (level != featurelevel.Fifth || len(h.GetTest()) > 0) {
-			t.Errorf("%s: got %v for agents of level %d, want no test and level 5", tt.line, h, level)
+		if h.GetProbe() != nil && len(h.GetTest()) > 0 {
+			t.Errorf("%s: got %v, want no test beside the probe", tt.line, h)
 		}
 	}
 	for line, want := range map[string]string{"inspect app": `"HTTPPath": "/"`, "inspect --pretty app": "HTTP 80/"} {
@@ -47,24 +43,11 @@ func TestAProbeNeedsLevelFiveAndReplacesTheCommand(t *testing.T) {
 	check(t, service("update --health-tcp 80 --no-healthcheck app"), 2, "", "cannot be used with")
 }
 
-func TestAProbeInAStackNeedsLevelFive(t *testing.T) {
-	t.Parallel()
-	st := newStackTest(t)
-	st.swarm.Edit(raiseToLevelFour)
-	st.write("shop.yml", "services:\n  web: {image: alpine, x-skep: {health-http: 80/up}}\n")
-	check(t, st.run("deploy", "--detach", "shop"), 1, "", "health-http or health-tcp needs feature level 5")
-	st.wantNoChange()
-}
-
-func TestThePermissionForLoopbackNeedsLevelSixAndStaysWithTheProbe(t *testing.T) {
+func TestThePermissionForLoopbackStaysWithTheProbe(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	raiseToLevelFour(s)
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
 	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
 	const create = "create -d --no-resolve-image --name app --health-tcp 80 --health-allow-loopback alpine"
-	check(t, service(create), 1, "", "--health-allow-loopback needs feature level 6")
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
 	for _, tt := range []struct {
 		line string
 		want bool
@@ -87,15 +70,11 @@ func TestThePermissionForLoopbackNeedsLevelSixAndStaysWithTheProbe(t *testing.T)
 	check(t, service("update --health-allow-loopback app"), 2, "", "needs --health-http or --health-tcp")
 }
 
-func TestTheHealthActionNeedsLevelSixAndStaysUntilItIsChanged(t *testing.T) {
+func TestTheHealthActionStaysUntilItIsChanged(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	raiseToLevelFour(s)
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
 	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
 	const create = "create -d --no-resolve-image --name app --health-action withdraw alpine"
-	check(t, service(create), 1, "", "--health-action needs feature level 6")
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
 	for _, tt := range []struct {
 		line string
 		want bool
@@ -119,12 +98,8 @@ func TestTheHealthActionNeedsLevelSixAndStaysUntilItIsChanged(t *testing.T) {
 func TestAServiceStaysWithoutTheHealthHelperUntilThatIsChanged(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	raiseToLevelFour(s)
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Fifth })
 	service := func(line string) clitest.Result { return clitest.Run(t, s, strings.Fields("service "+line)...) }
 	const create = "create -d --no-resolve-image --name app --no-health-helper alpine"
-	check(t, service(create), 1, "", "--no-health-helper needs feature level 6")
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Level = featurelevel.Sixth })
 	for _, tt := range []struct{ line, want string }{
 		{create, "true []"},
 		{"update -d --health-cmd up app", "true [CMD-SHELL up]"},

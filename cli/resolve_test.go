@@ -44,7 +44,6 @@ func TestUnresolvedImageIsStoredWithWarning(t *testing.T) {
 		want string
 	}{
 		{rpc.Errorf(errdefs.ErrFailedPrecondition, "no such image app:1: registry docker.io does not have it"), "no such image app:1: registry docker.io does not have it\n"},
-		{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method ResolveImage"), "the digest of image app:1 is not known, so nodes may run different images of this tag: the manager does not resolve images\n"},
 	} {
 		s := clitest.ThreeManagers()
 		s.Fail["ResolveImage"] = []error{tt.err}

@@ -88,10 +88,6 @@ func TestInvalidSecretsAreRefused(t *testing.T) {
 	} {
 		check(t, clitest.Run(t, s, strings.Fields(line)...), want.code, "", want.text)
 	}
-	s.Cluster.FeatureLevel = nil
-	check(t, clitest.Run(t, s, "service", "create", "-d", "--secret", "key", "alpine"), 1, "", "--secret needs feature level 2")
-	s.Fail["ListConfigs"] = []error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}
-	check(t, clitest.Run(t, s, "config", "ls"), 1, "", "this manager or the leader runs an older version, which has no configs")
 }
 
 func TestRotationShowsTheUpdateOfEachService(t *testing.T) {

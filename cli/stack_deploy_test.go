@@ -157,36 +157,6 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 	}
 }
 
-func TestBelowLevelSixADeploymentDoesNotReplaceData(t *testing.T) {
-	t.Parallel()
-	s := newStackTest(t)
-	check(t, s.run("deploy", "shop", "-d"), 0, "Creating secret shop_key\n")
-	s.write("key", "hunter3")
-	s.write("shop.yml", strings.Replace(shopFile, "nginx:1", "nginx:2", 1))
-	check(t, s.run("deploy", "shop", "-d"), 1, "", "the data of secret shop_key has changed, and a deployment applies such a change only from feature level 6 on; give the secret another name", "ctl secret rotate shop_key FILE")
-	s.wantNoChange()
-	s.write("shop.yml", strings.Replace(shopFile, "hello", "bye", 1))
-	check(t, s.run("deploy", "shop", "-d"), 1, "", "configs.page: the data of config shop_page has changed", "give the config another name, or", "ctl config rotate shop_page FILE")
-	s.wantNoChange()
-
-	// A rotation would give the config to all tasks at once.
-	s.swarm.Cluster.FeatureLevel.Level = 5
-	s.write("shop.yml", strings.NewReplacer("hello", "bye", "    secrets: [key]\n", "    x-skep: {canary: 1}\n").Replace(shopFile))
-	check(t, s.run("deploy", "shop", "-d"), 1, "", "level 6 on; give the config another name\n")
-	check(t, s.run("diff", "shop"), 1, "", "secrets.key: the data is not compared, because that needs feature level 6", "the data of config shop_page has changed")
-	s.wantNoChange()
-}
-
-func TestADeploymentDoesNotUnpinAVolume(t *testing.T) {
-	t.Parallel()
-	s := newStackTest(t)
-	s.write("shop.yml", strings.Replace(shopFile, "{data: {}}", "{data: {driver_opts: {pin: \"true\"}}}", 1))
-	check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
-	s.write("shop.yml", shopFile)
-	check(t, s.run("deploy", "shop", "-d"), 1, "", "ctl: shop.yml: line 7: services.web.volumes: volume shop_data is pinned, and the files do not have its option pin")
-	s.wantNoChange()
-}
-
 func TestATimeoutNamesWhatEachServiceWaitsFor(t *testing.T) {
 	t.Parallel()
 	s := newStackTest(t)
@@ -221,8 +191,6 @@ func TestStackFilesAreMergedAndPrinted(t *testing.T) {
 	check(t, clitest.Run(t, s.swarm, "stack", "deploy", "shop"), 2, "", "stack deploy: want a stack file and the name of the stack")
 	check(t, clitest.Run(t, s.swarm, "stack", "ps", "shop", "blog"), 2, "", "ctl: stack ps: want one stack, got 2\n", `ctl: hint: "ctl stack ps [OPTION...] STACK"`)
 	check(t, s.run("deploy", "shop", "blog"), 2, "", "ctl: stack deploy: want one stack, got 2\n", `ctl: hint: "ctl stack deploy [OPTION...] STACK"`)
-	s.swarm = clitest.ThreeManagers()
-	check(t, s.run("deploy", "shop"), 1, "", "stack deploy needs feature level 2")
 }
 
 func TestTheHintLeavesOutEverySettingThatIsNotSupported(t *testing.T) {

@@ -69,7 +69,7 @@ func TestTheRefusalsOfADryRunHaveTheirLines(t *testing.T) {
 
 func TestAStackIsComparedWithoutADryRunOnlyIfItCannotHaveOne(t *testing.T) {
 	t.Parallel()
-	for kind, code := range map[error]int{errdefs.ErrNotImplemented: 0, errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
+	for kind, code := range map[error]int{errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
 		s := newStackTest(t)
 		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
 		if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
@@ -80,7 +80,7 @@ func TestAStackIsComparedWithoutADryRunOnlyIfItCannotHaveOne(t *testing.T) {
 
 func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedDryRun(t *testing.T) {
 	t.Parallel()
-	for _, result := range []error{nil, errdefs.ErrNotImplemented, errdefs.ErrInternal} {
+	for _, result := range []error{nil, errdefs.ErrResourceExhausted, errdefs.ErrInternal} {
 		s := newStackTest(t)
 		s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
 		s.swarm.DryRun = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, result }

@@ -63,8 +63,3 @@ func TestTheRemovalOfAStackDoesNotWaitForLostNodes(t *testing.T) {
 	r := clitest.Run(t, s, "stack", "rm", "shop", "--detach=false")
 	check(t, r, 0, r.Out, "ctl: warning: tasks of stack shop may still run on dev03, which the managers have lost; they end when it returns\n")
 }
-
-func TestStacksNeedTheSecondFeatureLevel(t *testing.T) {
-	t.Parallel()
-	check(t, clitest.Run(t, clitest.ThreeManagers(), "stack", "rm", "shop"), 1, "", "stack rm needs feature level 2, and the swarm is at level 1")
-}

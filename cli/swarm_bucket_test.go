@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/backup/s3/s3test"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -51,7 +50,7 @@ func TestAnUpdateThatNamesABucketReportsTheResultOfTheUpload(t *testing.T) {
 		{&modelv1.BackupStatus{ScheduledAt: 2, SavedAt: 1, SavedBy: "dev02"}, 1, "gave up after 3s waiting for a manager to upload a backup"},
 	} {
 		s := clitest.ThreeManagers()
-		s.Cluster.FeatureLevel, s.Cluster.Cluster.Backups = &controlv1.FeatureLevelStatus{Level: 6}, tt.status
+		s.Cluster.Cluster.Backups = tt.status
 		s.Cluster.Cluster.Spec.Backup = &modelv1.BackupSchedule{Every: int64(time.Hour), Recipients: []string{bucketRecipient}, Repository: "s3:host/swarm", Login: "s3", UploadsPaused: true}
 		check(t, clitest.Run(t, s, "swarm", "update", "--timeout", "3s", "--backup-login", "s3"), tt.code, "Swarm updated.", tt.want)
 		if s.Cluster.GetCluster().GetSpec().GetBackup().GetUploadsPaused() {
@@ -64,7 +63,6 @@ func TestAnUpdateThatNamesABucketReportsTheResultOfTheUpload(t *testing.T) {
 func TestALoginFileReplacesTheCredentialsOnlyAfterAnUpload(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 6}
 	s.Upload = func(login string) string {
 		if !strings.Contains(login, "good") {
 			return "dev01: upload: 403"
@@ -112,7 +110,6 @@ func TestALoginFileReplacesTheCredentialsOnlyAfterAnUpload(t *testing.T) {
 func TestOtherSettingsDoNotResumeTheUploadsOfARestoredSwarm(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 6}
 	s.Cluster.Cluster.Spec.Backup = &modelv1.BackupSchedule{Every: int64(time.Hour), Recipients: []string{bucketRecipient}, Repository: "s3:host/swarm", Login: "s3", UploadsPaused: true}
 	s.Upload = func(string) string { return "a restored swarm does not upload" }
 	check(t, clitest.Run(t, s, "swarm", "update", "--backup-every", "2h"), 1, "Swarm updated.", "does not upload")
@@ -142,7 +139,7 @@ func TestADownloadGetsTheNewestBackupOfOneSwarm(t *testing.T) {
 	if left, _ := os.ReadDir(dir); len(left) != 1 {
 		t.Errorf("failed downloads have left %v", left)
 	}
-	check(t, run("download", file), 0, "", newest, "2027-01-02T09:00:00Z")
+	check(t, run("download", file), 0, "", newest, "2027-01-02T09:00:00Z and last written to the bucket at ")
 	if got, err := os.ReadFile(file); string(got) != newest {
 		t.Errorf("the file has %q, %v; want %s", got, err, newest)
 	}

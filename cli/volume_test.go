@@ -4,11 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/rpc"
 )
 
 func TestVolumesOfAllNodes(t *testing.T) {
@@ -43,8 +40,6 @@ func TestVolumesOfAllNodes(t *testing.T) {
 	check(t, run("volume rm"), 2, "", "volume rm: no volume given")
 	s.VolumeWarnings = []string{"node dev04 is down: no heartbeat"}
 	check(t, run("volume ls"), 0, "", "node dev04 is down: no heartbeat; only its pinned volumes are known")
-	s.Fail["ListVolumes"] = []error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}
-	check(t, run("volume ls"), 1, "", "runs an older version, which has no volumes")
 }
 
 func TestPruneAsksBeforeItDeletesVolumes(t *testing.T) {

@@ -4,13 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,7 +16,6 @@ const formerCopy = "db-before-20270105-150000"
 func afterARestore(t *testing.T) (*clitest.Swarm, func(line string) clitest.Result) {
 	t.Helper()
 	s := clitest.ThreeManagers()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 6, Available: 6, Newest: 6}
 	restored := s.AddVolume(0, "db", 9<<20, "shop")
 	restored.Pinned, restored.Volume.Id = true, id.ID{1}.Bytes()
 	restored.Volume.Origin = &modelv1.VolumeOrigin{Backup: strings.Repeat("5e1f0a9c", 8), Time: 1799157600e9}
@@ -71,17 +66,20 @@ func TestUseUndoesARestoreAndSaysWhereTheOtherDataStays(t *testing.T) {
 	s.Volumes[0].Fault = "its node is down"
 	check(t, run("volume use dev02/drill db"), 1, "", "node dev01 does not answer")
 	check(t, run("volume use --host-is-off dev01 dev02/drill db"), 0, "db\n")
-	s.Fail["UseVolume"] = []error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}
-	check(t, run("volume use dev01/db"), 1, "", "upgrade the managers first")
-	s.Cluster.FeatureLevel.Level = 5
-	check(t, run("volume use dev01/db"), 1, "", "ctl volume use needs feature level 6")
+}
+
+func TestUseTakesSeveralCopies(t *testing.T) {
+	t.Parallel()
+	s, run := afterARestore(t)
+	s.AddVolume(1, "wal", 1<<20)
+	check(t, run("volume use dev01/db dev02/wal"), 0, "db\nwal\n", "Volume db is pinned to node dev01", "Volume wal is pinned to node dev02")
 }
 
 func TestUseRefusesAnIncompleteCommandLine(t *testing.T) {
 	t.Parallel()
 	s, _ := afterARestore(t)
 	ref := "dev02/" + formerCopy
-	for _, args := range [][]string{nil, {"db"}, {"/db"}, {"dev02/"}, {"dev02/a/b"}, {ref, ""}, {ref, "a/b"}, {ref, "db", "more"}} {
+	for _, args := range [][]string{nil, {"db"}, {"/db"}, {"dev02/"}, {"dev02/a/b"}, {ref, ""}, {ref, "a/b/c"}, {ref, "db", "more"}, {ref, "dev01/db"}} {
 		if r := clitest.Run(t, s, append([]string{"volume", "use"}, args...)...); r.Code != 2 || s.Volumes[1].GetPinned() {
 			t.Errorf("%q: got %+v, want a usage error and no change", args, r)
 		}

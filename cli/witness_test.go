@@ -4,16 +4,13 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 func TestPromoteWitnessWaitsForItsVote(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()
-	check(t, clitest.Run(t, s, "node", "promote", "--witness", "dev10"), 1, "", "--witness needs feature level 2", "feature-level")
 	check(t, clitest.Run(t, s, "node", "promote", "--replace", "dev10"), 2, "", "--replace needs --witness")
 	check(t, clitest.Run(t, s, "node", "promote", "--witness", "dev10", "dev01"), 2, "", "a swarm has one witness")
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2}
 	check(t, clitest.Run(t, s, "node", "promote", "--witness", "dev10"), 0, "Node dev10 is the witness. It stores the encrypted log and cannot read it. It votes when the number of managers is even.\n")
 	check(t, clitest.Run(t, s, "node", "ls"), 0, "Witness (no vote)")
 	check(t, clitest.Run(t, s, "node", "demote", "dev03", "dev10"), 0, "Manager dev10 demoted")

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/consensus"
@@ -92,7 +93,11 @@ func newClusterOperations(snap *store.Snapshot, cluster *modelv1.Cluster, l Raft
 	if _, held := l.Ring.Key(store.ActiveKey(cluster)); !held {
 		cluster.DataKey, cluster.KeyHolders = nil, nil // the keyring is as new as the log
 	}
-	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: cluster}}}
+	var ops []*logv1.Operation
+	if isBelowFloor(snap) { // first, so that the new history begins with the safeguards of the floor
+		ops, cluster.FeatureLevel = append(ops, riseToFloor()), featurelevel.Floor
+	}
+	ops = append(ops, &logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
 	for m := range snap.Members() {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{
 			Kind: store.KindMember, Key: store.MemberKey(m.GetRaftId()),

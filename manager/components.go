@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/ca/authority"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
@@ -56,7 +57,7 @@ func (m *Manager) newComponents() (r components, err error) {
 	a := raftAdapter{m}
 	r.dispatch = dispatch.New(dispatch.Config{
 		Store: m.store, Commit: m.commitUnits, Raft: a, Managers: identity.ManagerList, SpareImages: reconcile.SpareImages,
-		Hello: m.hello, Self: m.cfg.Node, Log: m.cfg.Log,
+		Hello: m.hello, Admit: admitAgent, Self: m.cfg.Node, Log: m.cfg.Log,
 	})
 	r.streams = streams.New(streams.Config{
 		Self: m.cfg.Node, Node: func(x id.ID) *modelv1.Node { return m.store.Snapshot().Node(x) }, Sessions: r.dispatch, Raft: a,
@@ -206,8 +207,11 @@ func (g group) Contact() error {
 	return g.noLeader()
 }
 
-// RaiseFeatureLevel raises the cluster to the highest level that every manager supports.
+// RaiseFeatureLevel raises the cluster to the highest level that every manager supports, or a cluster below the floor to the floor.
 func (g group) RaiseFeatureLevel(ctx context.Context) (level uint32, unchanged bool, err error) {
+	if g.IsBelowFloor() {
+		return featurelevel.Floor, false, g.raiseToFloor(ctx)
+	}
 	return g.membership.RaiseFeatureLevel(ctx)
 }
 
@@ -276,7 +280,7 @@ func (m *Manager) connect() {
 		RaftID: m.raft.Status().RaftID, Address: m.cfg.Address, Hello: m.hello, Check: m.isMember, Probe: m.cfg.Dial, Log: m.cfg.Log,
 		Silent:       func() []uint64 { return silentMembers(m.raft.Status()) },
 		FIPS:         func() bool { return m.store.Snapshot().Cluster().GetFips() },
-		FeatureLevel: func() uint32 { return m.store.Snapshot().FeatureLevel() },
+		FeatureLevel: func() uint32 { return max(featurelevel.Floor, m.store.Snapshot().FeatureLevel()) },
 		Dial: func(_ context.Context, raftID uint64, address string) (*grpc.ClientConn, error) {
 			return m.dialMember(raftID, address)
 		},

@@ -76,6 +76,9 @@ func (l leaderLoop) untilNextStep(began time.Time) time.Duration {
 
 // lead runs the leader's loops until ctx ends.
 func (m *Manager) lead(ctx context.Context, _ uint64) {
+	if !m.awaitFloor(ctx) {
+		return
+	}
 	var wg sync.WaitGroup
 	for _, l := range m.leaderLoops() {
 		wg.Go(func() { l.run(ctx, m.store, m.cfg.Log) })

@@ -134,7 +134,7 @@ func Open(cfg Config) (*Manager, error) {
 		return nil, err
 	}
 	m.raft = raft
-	m.db = store.NewDB(m.store, m.counters.Proposer(m.raft))
+	m.db = store.NewDB(m.store, raftAdapter{m})
 	m.db.Attribute(auditor.InitiatorOf)
 	m.keys, m.auditRecorder = m.newKeyRotator(), m.newAuditRecorder()
 	m.externalCA = external.New(external.Config{Dial: cfg.Dial, Certificate: m.clientCertificate})
@@ -210,7 +210,7 @@ func (m *Manager) commitUnits(ctx context.Context, units []*logv1.Unit) error {
 }
 
 func (m *Manager) commit(ctx context.Context, tx []byte) error {
-	_, err := m.counters.Proposer(m.raft).Propose(ctx, tx)
+	_, err := raftAdapter{m}.Propose(ctx, tx)
 	return err
 }
 

@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,7 +147,7 @@ func (a raftAdapter) noLeader() error {
 		unreachable = append(unreachable, name)
 	}
 	err := rpc.RefuseNoLeader(unreachable, len(s.Voters)/2+1, reachable)
-	if why := a.obstacle(); why != "" {
+	if why := cmp.Or(a.obstacle(), a.floorNotice()); why != "" {
 		return rpc.Refuse(err, why, rpc.RefusalOf(err).GetNoQuorum())
 	}
 	return err
@@ -265,22 +266,22 @@ func (a raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
 // AddLearner adds a learner. Like Promote, Retire and Remove, it changes the group and the
 // records in one entry.
 func (a raftAdapter) AddLearner(ctx context.Context, raftID uint64, address string, tx []byte) error {
-	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: raftID, Address: address}, tx)
+	return a.changeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: raftID, Address: address}, tx)
 }
 
 // Promote makes a learner a voter.
 func (a raftAdapter) Promote(ctx context.Context, raftID uint64, tx []byte) error {
-	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: raftID}, tx)
+	return a.changeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: raftID}, tx)
 }
 
 // Retire makes a voter a learner.
 func (a raftAdapter) Retire(ctx context.Context, raftID uint64, tx []byte) error {
-	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Retire, RaftID: raftID}, tx)
+	return a.changeMembership(ctx, consensus.Change{Kind: consensus.Retire, RaftID: raftID}, tx)
 }
 
 // Remove removes a member.
 func (a raftAdapter) Remove(ctx context.Context, raftID uint64, tx []byte) error {
-	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Remove, RaftID: raftID}, tx)
+	return a.changeMembership(ctx, consensus.Change{Kind: consensus.Remove, RaftID: raftID}, tx)
 }
 
 // TransferLeadership transfers leadership with a reason, and returns when another member

@@ -2,6 +2,7 @@ package manager
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -85,6 +86,7 @@ func (m *Manager) Describe(out *localv1.InfoResponse) {
 	}
 	timing := m.raft.Timing()
 	out.RaftTick, out.RaftHeartbeat, out.RaftElection = int64(timing.Tick), int64(timing.Heartbeat), int64(timing.Election)
+	out.Error = cmp.Or(m.floorNotice(), out.GetError())
 	if why := m.obstacle(); why != "" {
 		out.State, out.Error = localv1.State_STATE_ERROR, why
 	}

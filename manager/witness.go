@@ -88,7 +88,7 @@ func OpenWitness(cfg WitnessConfig) (*Witness, error) {
 	w.transport.Transport = wire.New(wire.Config{
 		RaftID: w.RaftID(), Address: cfg.Address, Hello: w.hello, Check: w.isMember, Probe: cfg.Dial, Log: cfg.Log,
 		FIPS:         func() bool { return cfg.FIPS },
-		FeatureLevel: func() uint32 { return featurelevel.Second }, // older managers know no witness
+		FeatureLevel: func() uint32 { return featurelevel.Floor },
 		Dial: func(_ context.Context, raftID uint64, address string) (*grpc.ClientConn, error) {
 			return w.dial(raftID, address)
 		},

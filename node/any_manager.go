@@ -42,9 +42,9 @@ func (mem *member) leaderIfExpired() []*cav1.Manager {
 }
 
 // firstAnswer calls the managers one after another until one answers. It also calls the next one
-// if a node of the list is not a manager at present, and after Unauthenticated: older managers
-// return this error if the certificate of the forwarding manager has expired. It returns that
-// error if no manager accepts the call.
+// if a node of the list is not a manager at present, and after Unauthenticated, because a manager
+// with a wrong clock or an old state can refuse a valid certificate. It returns that error if no
+// manager accepts the call.
 func firstAnswer(ctx context.Context, list []*cav1.Manager, call func(*cav1.Manager) error) error {
 	err := rpc.Errorf(errdefs.ErrUnavailable, "this node knows no manager")
 	var refused error

@@ -23,7 +23,7 @@ func TestFirstAnswerCallsTheNextManager(t *testing.T) {
 		"the first answers":                        {[]error{nil, down}, 1, nil},
 		"the first is down":                        {[]error{down, nil, down}, 2, nil},
 		"the first is a worker now":                {[]error{demoted, nil}, 2, nil},
-		"the first cannot forward":                 {[]error{expired, nil}, 2, nil},
+		"the first refuses the certificate":        {[]error{expired, nil}, 2, nil},
 		"the first denies":                         {[]error{denied, nil}, 1, denied},
 		"none answers":                             {[]error{down, demoted}, 2, demoted},
 		"one refuses the certificate, one is down": {[]error{expired, down}, 2, expired},

@@ -48,7 +48,7 @@ func (mem *member) saveBackup(ctx context.Context, req *dispatchv1.SaveBackupReq
 	var to backup.Destination
 	switch {
 	case req.GetUpload():
-		to = backup.Upload{Timeout: backup.CommandTimeout, Log: cfg.Log}
+		to = backup.Upload{Timeout: backup.CommandTimeout, Listed: &mem.listedBucket, Log: cfg.Log}
 	case cfg.BackupCommand != "":
 		to = backup.Command{Line: cfg.BackupCommand, Env: cfg.BackupEnv, Timeout: backup.CommandTimeout, Log: cfg.Log}
 	default:

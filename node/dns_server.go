@@ -18,12 +18,8 @@ import (
 // namesFile contains the names for the DNS server.
 const namesFile = "dns"
 
-// After a failure, a dnsServer retries after firstNamesRetry. The pause doubles up to
-// maxNamesRetry.
-const (
-	firstNamesRetry = time.Second
-	maxNamesRetry   = 30 * time.Second
-)
+// namesBackoff has the pauses of a dnsServer after failures.
+var namesBackoff = wait.Backoff{First: time.Second, Max: 30 * time.Second}
 
 // namesTimeout limits how long a new container waits for the DNS server. After that it starts without
 // names.
@@ -89,7 +85,7 @@ func (d *dnsServer) run(ctx context.Context, networks bool) {
 		d.supervise(ctx)
 	}
 	var retry <-chan time.Time
-	for pause := firstNamesRetry; ; {
+	for pause := namesBackoff.First; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -98,13 +94,13 @@ func (d *dnsServer) run(ctx context.Context, networks bool) {
 		}
 		err := d.update(ctx)
 		if err == nil {
-			retry, pause = nil, firstNamesRetry
+			retry, pause = nil, namesBackoff.First
 			continue
 		}
 		if ctx.Err() == nil {
 			d.log.LogAttrs(ctx, slog.LevelError, "updating the names of the container networks failed, will retry", slog.Duration("in", pause), slog.Any("err", err))
 		}
-		retry, pause = time.After(pause), min(2*pause, maxNamesRetry)
+		retry, pause = time.After(pause), namesBackoff.Next(pause)
 	}
 }
 

@@ -74,11 +74,13 @@ func (mem *member) isExpiredBesideALeader(ctx context.Context) bool {
 	return errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err)
 }
 
-// othersHaveQuorum reports whether a quorum with another voter answers now. If the manager of this node does not run,
-// only another one can confirm its session.
+// othersHaveQuorum reports whether a quorum with another voter answers now. If the manager of this node does not run, or refuses
+// the others because they are below the floor, only another one can confirm its session.
 func (mem *member) othersHaveQuorum(ctx context.Context) bool {
 	if m := mem.snapshot().manager; m != nil {
-		return m.Voters().Others > 0 && m.HasQuorum(ctx)
+		if has := m.Voters().Others > 0 && m.HasQuorum(ctx); has || !m.IsBelowFloor() {
+			return has
+		}
 	}
 	return mem.awaitStatus(ctx, func(s session.Status) bool { return s.Confirmed }).Confirmed && mem.hasOthers()
 }

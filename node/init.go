@@ -25,7 +25,6 @@ import (
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/version"
@@ -93,7 +92,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 			Id: cluster.Bytes(), History: history.Bytes(), Spec: firstSettings(req.GetSpec()),
 			Root:        root,
 			WorkerToken: newDefaultToken(req.GetSpec()), ManagerToken: newDefaultToken(req.GetSpec()),
-			FeatureLevel: featurelevel.First, UnlockKey: unlock.Reveal(), UnlockNumber: number, Fips: req.GetFips(), ChecksAddresses: true,
+			UnlockKey: unlock.Reveal(), UnlockNumber: number, Fips: req.GetFips(), ChecksAddresses: true,
 		}}},
 		{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 			Id:   node.Bytes(),

@@ -120,7 +120,7 @@ func (l *locker) keepSaved(ctx context.Context, report func(*modelv1.UnlockKeySa
 		return
 	}
 	mustSave := l.saves()
-	for rest := unlockPause; ctx.Err() == nil; {
+	for rest := unlockBackoff.First; ctx.Err() == nil; {
 		report(l.lastResult()) // before a command that can hang
 		look := l.checkCopy
 		if mustSave {
@@ -128,19 +128,19 @@ func (l *locker) keepSaved(ctx context.Context, report func(*modelv1.UnlockKeySa
 		}
 		var again <-chan time.Time
 		if look(ctx) {
-			mustSave, rest = false, unlockPause
+			mustSave, rest = false, unlockBackoff.First
 			if l.saves() && !l.keys.UnlockKey().IsZero() {
 				again = time.After(checkInterval)
 			}
 		} else {
-			again, rest = time.After(rest), min(2*rest, maxUnlockPause)
+			again, rest = time.After(rest), unlockBackoff.Next(rest)
 		}
 		report(l.lastResult())
 		select {
 		case <-ctx.Done():
 		case <-again:
 		case <-l.changed:
-			mustSave, rest = l.saves(), unlockPause
+			mustSave, rest = l.saves(), unlockBackoff.First
 		}
 	}
 }

@@ -288,7 +288,7 @@ func TestASavedKeyThatGetsLostIsReportedAndNotSealedAgain(t *testing.T) {
 		h.shell("mv disk/key away")
 		wantFault("without the file", checkInterval+time.Minute, true)
 		h.shell("test ! -e disk/key; mv away disk/key")
-		wantFault("with the file", maxUnlockPause, false)
+		wantFault("with the file", unlockBackoff.Max, false)
 		h.shell("rm disk/key")
 		wantFault("without the file again", checkInterval+time.Minute, true)
 		h.rotate(nil)
@@ -317,7 +317,7 @@ func TestWithoutASaveCommandOnlyAnotherKeyIsAFault(t *testing.T) {
 			t.Errorf("with the previous key: got %v, and a rotation fails: %v; want only a fault", r, awaited)
 		}
 		store(second)
-		if r := after(maxUnlockPause); r != nil {
+		if r := after(unlockBackoff.Max); r != nil {
 			t.Errorf("with the current key: got %v, want no result", r)
 		}
 	})

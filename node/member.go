@@ -34,6 +34,7 @@ import (
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager"
+	"github.com/skep-project/skep/manager/backup"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -57,6 +58,8 @@ type member struct {
 
 	// farewell is what the agent announces when the membership ends or the daemon stops.
 	farewell modelv1.Farewell
+	// listedBucket lets only the first upload of a backup list the bucket.
+	listedBucket backup.Listed
 
 	mu      sync.Mutex // guards the fields below
 	me      *keystore.Node
@@ -133,9 +136,10 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 			DataAddressChosen: me.Settings.DataPath != "", Fips: n.cfg.FIPS,
 			DockerSockets: describeSockets(n.cfg.DockerSockets),
 		},
-		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
+		PinnedVolumes: n.volumes.Pinned, UnpinnedVolumes: n.volumes.Unpinned, VolumesChanged: n.volumes.Changed(), VolumeFindings: n.volumes,
+		HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
 		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(), BeforeJournalWrite: n.cfg.Environment.beforeJournalWrite(),
-		MayBeClone: mem.suspicion.exists(), OnClone: mem.onRefusedAsClone,
+		Generations: n.volumes, MayBeClone: mem.suspicion.exists(), OnClone: mem.onRefusedAsClone,
 		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.restoreNetwork, OnAvailable: mem.network.SetAvailable,
 		OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
 	})

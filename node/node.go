@@ -175,6 +175,7 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { n.awaitStop(ctx, asked); end(); return nil })
 	g.Go(func() error { return n.server.ServeUnix(socket) })
+	g.Go(func() error { n.volumes.Run(ctx, n.cfg.Log); return nil })
 	if told != nil {
 		g.Go(func() error { n.serveMetrics(ctx, told); return nil })
 	}

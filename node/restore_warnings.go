@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/store"
@@ -17,6 +18,17 @@ const maxNamedUsers = 20
 
 // restoreWarnings returns what the operator must check after this node has restored snap.
 func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []string) {
+	if level := snap.FeatureLevel(); level < featurelevel.Floor {
+		warnings = append(warnings, fmt.Sprintf("the restore has raised the swarm from feature level %d to %d: "+
+			"follow the upgrade steps in the changelog of each version in between", level, featurelevel.Floor))
+	}
+	for node := range snap.Nodes() {
+		if featurelevel.HasOlderAgent(node, featurelevel.Floor) {
+			warnings = append(warnings, `the backup has nodes with a version before `+featurelevel.FloorVersion+`, whose tasks are not replaced: `+
+				`install this version on their hosts, and remove the lost ones with "ctl node rm --force"`)
+			break
+		}
+	}
 	var users []string
 	for u := range snap.Users() {
 		if now.UnixNano() < u.GetCurrent().GetNotAfter() {

@@ -12,19 +12,16 @@ import (
 	"github.com/skep-project/skep/internal/wait"
 )
 
-const (
-	// unlockTime limits one run of the unlock command and its child processes.
-	unlockTime = 30 * time.Second
-	// The pauses between runs of the unlock command: the first, and the maximum after
-	// doubling.
-	unlockPause    = 5 * time.Second
-	maxUnlockPause = 5 * time.Minute
-)
+// unlockTime limits one run of the unlock command and its child processes.
+const unlockTime = 30 * time.Second
+
+// unlockBackoff has the pauses between runs of the unlock command.
+var unlockBackoff = wait.Backoff{First: 5 * time.Second, Max: 5 * time.Minute}
 
 // retryUnlockCommand runs the unlock command until ctx ends, with growing pauses, and sends each
 // key that it prints to told. The caller ends ctx after the right key.
 func (n *Node) retryUnlockCommand(ctx context.Context, told chan<- sealed.Secret) {
-	for rest := unlockPause; ; rest = min(2*rest, maxUnlockPause) {
+	for rest := unlockBackoff.First; ; rest = unlockBackoff.Next(rest) {
 		key, err := runUnlockCommand(ctx, n.cfg.UnlockCommand, n.cfg.UnlockEnv)
 		if err == nil {
 			select {

@@ -211,7 +211,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err != nil {
 		return err
 	}
-	declared, mounts, err := c.attachImageVolumes(ctx, tmpl, about.Config)
+	declared, mounts, err := c.attachImageVolumes(ctx, tmpl, about.Config, volumes)
 	if err != nil {
 		return err
 	}

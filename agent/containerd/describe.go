@@ -1,17 +1,16 @@
 package containerd
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
-	"math"
-	"os"
 	goruntime "runtime"
 	"slices"
 	"strings"
 
 	"github.com/opencontainers/runtime-spec/specs-go/features"
+	"github.com/prometheus/procfs"
 
 	"github.com/skep-project/skep/internal/selinux"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -23,7 +22,7 @@ const runcVersion = "org.opencontainers.runc.version"
 // Describe returns the host's resources and the version of the container runtime. If containerd does not answer, only the
 // version is missing.
 func (r *Runtime) Describe(ctx context.Context) (*modelv1.NodeDescription, error) {
-	memory, err := memoryTotal("/proc/meminfo")
+	memory, err := memoryTotal()
 	if err != nil {
 		return nil, fmt.Errorf("describe node: %w", err)
 	}
@@ -88,18 +87,18 @@ func (r *Runtime) runcVersion(ctx context.Context) string {
 	return f.Annotations[runcVersion]
 }
 
-// memoryTotal returns the host's memory in bytes, from a file like /proc/meminfo.
-func memoryTotal(path string) (int64, error) {
-	f, err := os.Open(path)
+// memoryTotal returns the host's memory in bytes.
+func memoryTotal() (int64, error) {
+	proc, err := procfs.NewDefaultFS()
 	if err != nil {
 		return 0, err
 	}
-	defer f.Close()
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		var kib int64
-		if n, _ := fmt.Sscanf(lines.Text(), "MemTotal: %d kB", &kib); n == 1 && kib > 0 && kib <= math.MaxInt64>>10 {
-			return kib << 10, nil
-		}
+	memory, err := proc.Meminfo()
+	if err != nil {
+		return 0, err
 	}
-	return 0, fmt.Errorf("%s: no line MemTotal", path)
+	if memory.MemTotalBytes == nil {
+		return 0, errors.New("/proc/meminfo: no line MemTotal")
+	}
+	return int64(*memory.MemTotalBytes), nil
 }

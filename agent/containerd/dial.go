@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	grpcstatus "google.golang.org/grpc/status"
+
+	"github.com/skep-project/skep/internal/wait"
 )
 
 // callTimeout limits each call to containerd, except those in unboundedCalls, and launchTimeout those in launchCalls. A
@@ -70,16 +72,15 @@ func dial(address string) (*grpc.ClientConn, error) {
 			grpc.MaxCallSendMsgSize(defaults.DefaultMaxSendMsgSize)))
 }
 
-// firstSocketPoll and maxSocketPoll are the first and the longest pause between two checks for a
-// missing socket.
-const firstSocketPoll, maxSocketPoll = 10 * time.Millisecond, time.Second
+// socketBackoff has the pauses between two checks for a missing socket.
+var socketBackoff = wait.Backoff{First: 10 * time.Millisecond, Max: time.Second}
 
 // dialSocket waits for the socket until ctx ends, because containerd is often started at
 // the same time as the daemon. The pauses between its checks grow up to a second. The
 // default dialer of containerd's client checks a hundred times a second.
 func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 	var d net.Dialer
-	for wait := firstSocketPoll; ; wait = min(2*wait, maxSocketPoll) {
+	for pause := socketBackoff.First; ; pause = socketBackoff.Next(pause) {
 		conn, err := d.DialContext(ctx, "unix", path)
 		if !errors.Is(err, fs.ErrNotExist) {
 			return conn, err
@@ -87,7 +88,7 @@ func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 		select {
 		case <-ctx.Done():
 			return nil, err
-		case <-time.After(wait):
+		case <-time.After(pause):
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package containerd
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,17 +11,17 @@ import (
 )
 
 // FuzzHostFiles parses the files of hosts, kernels and shims: a shim's address, a bundle's
-// cgroup, memory, counters, name servers.
+// cgroup, counters, name servers.
 func FuzzHostFiles(f *testing.F) {
 	for _, text := range []string{
 		`{"version":3,"address":"unix:///run/containerd/s/abc","protocol":"ttrpc"}`, `{"address":"tcp://1.2.3.4:5","protocol":"ttrpc"}`,
 		`{"version":3,"address":"unix:///a","protocol":"grpc"}`, "unix:///run/s\n", `{"linux":{"cgroupsPath":"/skep/a"}}`, `{"linux":null}`, "[",
-		"MemTotal:       32768 kB\n", "MemTotal: 99999999999999999999 kB\n", "oom_kill 3\n", "low 0\noom_kill x\n",
+		"oom_kill 3\n", "low 0\noom_kill x\n",
 		"nameserver 192.0.2.53\nsearch a b\noptions ndots:2 rotate\n",
 	} {
 		f.Add([]byte(text))
 	}
-	dir, memory := f.TempDir(), filepath.Join(f.TempDir(), "meminfo")
+	dir, memory := f.TempDir(), filepath.Join(f.TempDir(), "memory.events")
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, at := range []string{filepath.Join(dir, "bootstrap.json"), filepath.Join(dir, "config.json"), memory} {
 			if err := os.WriteFile(at, data, 0o600); err != nil {
@@ -31,9 +30,6 @@ func FuzzHostFiles(f *testing.F) {
 		}
 		_, _, _ = shimAddress(dir)
 		_ = bundleCgroup(dir)
-		if n, err := memoryTotal(memory); err == nil && n < 0 {
-			t.Errorf("memoryTotal of %q = %d bytes, want at least 0", data, n)
-		}
 		if n, ok := counter(memory, "oom_kill"); ok && !strings.Contains(string(data), "oom_kill") {
 			t.Errorf("counter of %q = %d, want no value", data, n)
 		}
@@ -41,20 +37,6 @@ func FuzzHostFiles(f *testing.F) {
 		if rest, found := strings.CutPrefix(resolv, "nameserver 127.0.0.11\n"); !found || strings.Contains("\n"+rest, "\nnameserver") || !strings.Contains(rest, "ndots:") {
 			t.Errorf("resolv.conf from %q = %q, want only its own name server, and ndots", data, resolv)
 		}
-	})
-}
-
-// FuzzParent parses the parent and the session of a process whose name may contain any character.
-func FuzzParent(f *testing.F) {
-	f.Add("containerd-shim", 1)
-	f.Add(") S 7 (", 4194304)
-	f.Add("a\nb", -1)
-	f.Fuzz(func(t *testing.T, name string, parent int) {
-		got, err := parseStat(fmt.Appendf(nil, "12 (%s) S %d 12 13 0", name, parent))
-		if want := (processStat{parent: parent, session: 13}); err != nil || got != want {
-			t.Errorf("process %q = %+v, %v; want %+v", name, got, err, want)
-		}
-		_, _ = parseStat([]byte(name))
 	})
 }
 

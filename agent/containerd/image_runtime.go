@@ -15,7 +15,7 @@ import (
 // newImageStore returns the store for the images of r.
 func (r *Runtime) newImageStore() *images.Store {
 	return images.New(r.client, imageRuntime{r}, images.Config{
-		StateDir: r.cfg.StateDir, RunDir: r.cfg.RunDir, BundleDirs: r.cfg.BundleDirs, HostsDir: r.cfg.HostsDir,
+		StateDir: r.cfg.StateDir, BundleDirs: r.cfg.BundleDirs, HostsDir: r.cfg.HostsDir,
 		CredentialHelpers: r.cfg.CredentialHelpers, CredentialHelperEnv: r.cfg.CredentialHelperEnv,
 		CleanupAbove: r.cfg.ImageCleanupAbove, Log: r.cfg.Log,
 	})

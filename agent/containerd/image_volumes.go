@@ -20,8 +20,8 @@ import (
 const maxImageVolumes = 100
 
 // attachImageVolumes attaches an anonymous volume for each path that the image declares as a volume. It
-// returns the volumes with their mounts, which must precede all others: those can be below them.
-func (c *controller) attachImageVolumes(ctx context.Context, tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (volumes []attachedVolume, mounts []specs.Mount, err error) {
+// returns the volumes with their mounts, which must precede all others: those can be below them. own are the volumes of the service.
+func (c *controller) attachImageVolumes(ctx context.Context, tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig, own []attachedVolume) (volumes []attachedVolume, mounts []specs.Mount, err error) {
 	defaults, err := defaultsNumbered(tmpl.GetDefaults())
 	if err != nil {
 		return nil, nil, taskstate.Reject(err)
@@ -34,8 +34,8 @@ func (c *controller) attachImageVolumes(ctx context.Context, tmpl *modelv1.TaskT
 		return nil, nil, taskstate.Reject(fmt.Errorf("the image declares %d volumes, at most %d are supported", len(targets), maxImageVolumes))
 	}
 	for _, target := range targets {
-		v := attachedVolume{Volume: exec.Volume{Target: target}}
-		if v.source, err = c.cfg.Volumes.Attach(ctx, c.spec.Task, v.Volume); err != nil {
+		v := attachedVolume{Volume: exec.Volume{Target: target, Beside: volumesBeside(target, own)}}
+		if v.source, err = c.cfg.Volumes.Attach(ctx, c.spec.Task, c.withOwner(v.Volume)); err != nil {
 			return nil, nil, err
 		}
 		volumes = append(volumes, v)
@@ -44,10 +44,25 @@ func (c *controller) attachImageVolumes(ctx context.Context, tmpl *modelv1.TaskT
 	return volumes, mounts, nil
 }
 
+// scratchPaths are where programs keep files that they can lose. Images declare them to get a writable directory.
+var scratchPaths = []string{"/tmp", "/run", "/var/tmp", "/var/run", "/var/cache", "/var/log"}
+
+// volumesBeside returns the volumes of the service that must not stay empty while the task fills the declared volume at target.
+func volumesBeside(target string, own []attachedVolume) (named []exec.Volume) {
+	if slices.ContainsFunc(scratchPaths, func(dir string) bool { return strings.HasPrefix(target+"/", dir+"/") }) {
+		return nil
+	}
+	for _, v := range own {
+		if v.holdsData {
+			named = append(named, v.Volume)
+		}
+	}
+	return named
+}
+
 // imageVolumes returns the paths that need a volume, parents first. It omits those in a mount of the
 // service, which would otherwise not get the data that containers write there. It also omits paths that
-// belong to the kernel. If the container can write everywhere, it omits those with a mount of the service below:
-// images such as postgres:18 then check for a mount at the former place of their data, and a volume hides it.
+// belong to the kernel.
 func imageVolumes(declared map[string]struct{}, c *modelv1.ContainerSpec) []string {
 	covered := []string{"/proc", "/sys", "/dev"}
 	for _, m := range c.GetMounts() {
@@ -57,8 +72,7 @@ func imageVolumes(declared map[string]struct{}, c *modelv1.ContainerSpec) []stri
 	for declaredPath := range declared {
 		target := path.Join("/", declaredPath)
 		inMount := slices.ContainsFunc(covered, func(dir string) bool { return strings.HasPrefix(target+"/", dir+"/") })
-		hasMount := !c.GetReadOnly() && slices.ContainsFunc(c.GetMounts(), func(m *modelv1.Mount) bool { return strings.HasPrefix(path.Clean(m.GetTarget()), target+"/") })
-		if target != "/" && !inMount && !hasMount {
+		if target != "/" && !inMount {
 			targets[target] = true
 		}
 	}

@@ -1,7 +1,6 @@
 package containerd
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -34,8 +34,8 @@ func (r *Runtime) Processes(task id.ID) ([]exec.ProcessInfo, error) {
 	var found []exec.ProcessInfo
 	ids := r.ranges.Of(task)
 	for _, pid := range pids {
-		if p, err := processInfo(fmt.Sprintf("/proc/%d", pid), boot); err == nil { // otherwise it has just ended
-			p.PID, p.UID = pid, ids.ToContainer(p.UID)
+		if p, err := processInfo(pid, boot); err == nil { // otherwise it has just ended
+			p.UID = ids.ToContainer(p.UID)
 			found = append(found, p)
 		}
 	}
@@ -83,74 +83,40 @@ func bootTime() (time.Time, error) {
 // that Go supports.
 const clockTick = time.Second / 100
 
-// processInfo reads a process from its directory in /proc.
-func processInfo(dir string, boot time.Time) (p exec.ProcessInfo, err error) {
-	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
+// processInfo reads a process from /proc. Its user id is that of the host.
+func processInfo(pid int, boot time.Time) (p exec.ProcessInfo, err error) {
+	process, err := procfs.NewProc(pid)
 	if err != nil {
 		return p, err
 	}
-	s, err := parseProcess(stat)
+	stat, err := process.Stat()
 	if err != nil {
 		return p, err
 	}
-	p.Parent, p.Terminal, p.CPU, p.StartedAt = s.parent, terminalName(s.terminal), time.Duration(s.used)*clockTick, boot.Add(time.Duration(s.started)*clockTick)
-	status, err := os.ReadFile(filepath.Join(dir, "status"))
+	status, err := process.NewStatus()
 	if err != nil {
 		return p, err
 	}
-	_, after, _ := bytes.Cut(status, []byte("\nUid:"))
-	if _, err := fmt.Sscan(string(after), &p.UID); err != nil {
-		return p, fmt.Errorf("%s/status: user: %w", dir, err)
-	}
-	args, err := commandLine(dir)
-	if p.Command = strings.TrimSpace(strings.ReplaceAll(string(args), "\x00", " ")); p.Command == "" {
-		p.Command = "[" + s.name + "]"
-	}
-	return p, err
+	args, err := commandLine(pid)
+	return exec.ProcessInfo{
+		PID: pid, Parent: stat.PPID, UID: uint32(status.UIDs[0]), Terminal: terminalName(uint64(uint32(stat.TTY))),
+		CPU: time.Duration(stat.UTime+stat.STime) * clockTick, StartedAt: boot.Add(time.Duration(stat.Starttime) * clockTick),
+		Command: cmp.Or(strings.TrimSpace(strings.ReplaceAll(string(args), "\x00", " ")), "["+stat.Comm+"]"),
+	}, err
 }
 
 // maxCommandLine limits the bytes that are read of a command line: a little more than users see, so that they get the mark of a
 // cut. Thousands of processes can share one of several megabytes.
 const maxCommandLine = 4<<10 + 64
 
-func commandLine(dir string) ([]byte, error) {
-	f, err := os.Open(filepath.Join(dir, "cmdline"))
+// commandLine returns the beginning of a command line. procfs would read a megabyte of it.
+func commandLine(pid int) ([]byte, error) {
+	f, err := os.Open(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	return io.ReadAll(io.LimitReader(f, maxCommandLine))
-}
-
-// processStatus is a part of /proc/PID/stat.
-type processStatus struct {
-	name     string
-	parent   int
-	terminal uint64 // device number
-	// used is the CPU time, and started the start since boot, both in clock ticks.
-	used, started uint64
-}
-
-// parseProcess parses /proc/PID/stat.
-func parseProcess(stat []byte) (processStatus, error) {
-	// The name, in parentheses, may contain any character; the rest has a fixed format.
-	open, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
-	if open < 0 || end < open {
-		return processStatus{}, errors.New("process status: it has no name")
-	}
-	fields := strings.Fields(string(stat[end+1:])) // the first one is the state, field 3 in proc(5)
-	const first = 3
-	var n [23]uint64
-	for _, i := range []int{4, 7, 14, 15, 22} {
-		if i-first >= len(fields) {
-			return processStatus{}, fmt.Errorf("process status: field %d is missing", i)
-		}
-		var err error
-		if n[i], err = strconv.ParseUint(fields[i-first], 10, 64); err != nil {
-			return processStatus{}, fmt.Errorf("process status: field %d: %w", i, err)
-		}
-	}
-	return processStatus{name: string(stat[open+1 : end]), parent: int(n[4]), terminal: n[7], used: n[14] + n[15], started: n[22]}, nil
 }
 
 // terminalName returns the name of a terminal from its device number, "" for none.

@@ -1,12 +1,14 @@
 package containerd
 
 import (
-	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/skep-project/skep/agent/detached"
 )
@@ -126,50 +128,22 @@ func inTree(processes map[int]processStat, pid, root int) bool {
 	return false
 }
 
-// processIDs returns the pids of all processes of the host.
-func processIDs() (pids []int, err error) {
-	proc, err := os.Open("/proc")
-	if err != nil {
-		return nil, err
-	}
-	defer proc.Close()
-	names, err := proc.Readdirnames(-1)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range names {
-		if pid, err := strconv.Atoi(name); err == nil {
-			pids = append(pids, pid)
-		}
-	}
-	return pids, nil
-}
-
 // readProcesses returns all processes of the host.
 func readProcesses() (map[int]processStat, error) {
-	pids, err := processIDs()
+	all, err := procfs.AllProcs()
 	if err != nil {
 		return nil, err
 	}
-	processes := make(map[int]processStat, len(pids))
-	for _, pid := range pids {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
+	processes := make(map[int]processStat, len(all))
+	for _, p := range all {
+		stat, err := p.Stat()
+		if errors.As(err, new(*fs.PathError)) {
 			continue // it has ended
 		}
-		if processes[pid], err = parseStat(stat); err != nil {
-			return nil, fmt.Errorf("/proc/%d/stat: %w", pid, err)
+		if err != nil {
+			return nil, fmt.Errorf("/proc/%d/stat: %w", p.PID, err)
 		}
+		processes[p.PID] = processStat{parent: stat.PPID, session: stat.Session}
 	}
 	return processes, nil
-}
-
-// parseStat returns the parent and the session from the content of /proc/PID/stat.
-func parseStat(stat []byte) (p processStat, err error) {
-	// The name, in parentheses, may contain any character; the rest has a fixed format.
-	after := stat[bytes.LastIndexByte(stat, ')')+1:]
-	var state string
-	var group int
-	_, err = fmt.Sscan(string(after), &state, &p.parent, &group, &p.session)
-	return p, err
 }

@@ -17,6 +17,7 @@ import (
 	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/errdefs/pkg/errgrpc"
+	"github.com/prometheus/procfs"
 
 	"github.com/skep-project/skep/agent/detached"
 )
@@ -84,33 +85,33 @@ func (c *controller) runcState() string {
 
 // killShims kills the shims of the container. runc ends with the shim that runs it.
 func (c *controller) killShims() error {
-	pids, err := processIDs()
+	processes, err := procfs.AllProcs()
 	if err != nil {
 		return err
 	}
-	for _, pid := range pids {
-		if !c.isShim(pid) {
+	for _, process := range processes {
+		if !c.isShim(process) {
 			continue
 		}
-		p, err := detached.Open(pid)
+		p, err := detached.Open(process.PID)
 		if err != nil {
 			continue // it has ended
 		}
-		if c.isShim(pid) { // another process can have got the pid
+		if c.isShim(process) { // another process can have got the pid
 			err = p.Signal(syscall.SIGKILL)
 		}
 		p.Release()
 		if err != nil {
-			return fmt.Errorf("kill the shim %d: %w", pid, err)
+			return fmt.Errorf("kill the shim %d: %w", process.PID, err)
 		}
 	}
 	return nil
 }
 
 // isShim reports whether a process is a shim of the container.
-func (c *controller) isShim(pid int) bool {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	return err == nil && isShimOf(strings.Split(string(data), "\x00"), c.cfg.Namespace, c.ContainerID())
+func (c *controller) isShim(p procfs.Proc) bool {
+	args, _ := p.CmdLine() // none for a thread of the kernel, and for a process that has ended
+	return len(args) > 0 && isShimOf(args, c.cfg.Namespace, c.ContainerID())
 }
 
 func isShimOf(args []string, namespace, container string) bool {

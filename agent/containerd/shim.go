@@ -13,6 +13,7 @@ import (
 	taskv2 "github.com/containerd/containerd/api/runtime/task/v2"
 	taskv3 "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/ttrpc"
+	"github.com/prometheus/procfs"
 
 	"github.com/skep-project/skep/agent/exec"
 )
@@ -144,13 +145,10 @@ func shimAddress(dir string) (path string, version int, err error) {
 
 // parentOf returns the parent of a process.
 func parentOf(pid uint32) (int, error) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	p, err := procfs.NewProc(int(pid))
 	if err != nil {
 		return 0, err
 	}
-	p, err := parseStat(stat)
-	if err != nil {
-		return 0, fmt.Errorf("/proc/%d/stat: %w", pid, err)
-	}
-	return p.parent, nil
+	stat, err := p.Stat()
+	return stat.PPID, err
 }

@@ -1,7 +1,6 @@
 package containerd
 
 import (
-	"bufio"
 	"bytes"
 	"fmt"
 	"os"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -33,9 +33,8 @@ func (r *Runtime) Usage(task id.ID) (exec.Usage, error) {
 	if sharesNetwork(pid) {
 		return u, nil
 	}
-	table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/dev", pid))
-	if err == nil { // otherwise the process has just ended
-		u.Received, u.Sent = interfaceBytes(table)
+	if p, err := procfs.NewProc(pid); err == nil { // otherwise the process has just ended
+		u.Received, u.Sent = interfaceBytes(p)
 	}
 	return u, nil
 }
@@ -135,18 +134,11 @@ func sumFields(text []byte, name string) (sum uint64) {
 	return sum
 }
 
-// interfaceBytes returns the bytes of all interfaces in /proc/PID/net/dev, except the loopback
-// interface.
-func interfaceBytes(table []byte) (received, sent uint64) {
-	for lines := bufio.NewScanner(bytes.NewReader(table)); lines.Scan(); {
-		name, values, found := strings.Cut(lines.Text(), ":")
-		fields := strings.Fields(values)
-		if !found || strings.TrimSpace(name) == "lo" || len(fields) < 9 {
-			continue
-		}
-		r, _ := strconv.ParseUint(fields[0], 10, 64)
-		s, _ := strconv.ParseUint(fields[8], 10, 64)
-		received, sent = received+r, sent+s
-	}
-	return received, sent
+// interfaceBytes returns the bytes of all interfaces in the network of a process, except the
+// loopback interface.
+func interfaceBytes(p procfs.Proc) (received, sent uint64) {
+	interfaces, _ := p.NetDev() // none if the process has just ended
+	delete(interfaces, "lo")
+	total := interfaces.Total()
+	return total.RxBytes, total.TxBytes
 }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/skep-project/skep/agent/exec"
 )
 
@@ -67,7 +69,15 @@ func TestInterfaceBytesOmitTheLoopbackInterface(t *testing.T) {
   eth0:     300    1    0    0    0     0          0         0       70       1    0    0    0     0       0          0
   eth1:4294967296  1    0    0    0     0          0         0        7       1    0    0    0     0       0          0
 `
-	if received, sent := interfaceBytes([]byte(table)); received != 4294967596 || sent != 77 {
+	proc, err := procfs.NewFS(writeFiles(t, map[string]string{"7/net/dev": table}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := proc.Proc(7)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if received, sent := interfaceBytes(p); received != 4294967596 || sent != 77 {
 		t.Errorf("received %d, sent %d; want 4294967596 and 77", received, sent)
 	}
 }

@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,8 @@ type attachedVolume struct {
 	noCopy bool
 	// isSnapshot is true if the mount has a snapshot, with any method.
 	isSnapshot bool
+	// holdsData is true if the volume is meant for data that outlives the task.
+	holdsData bool
 	// subpath is the part of the volume that the container sees, which is mounted at source
 	// while the container starts. It is empty for the whole volume.
 	dir, subpath, source string
@@ -82,11 +85,18 @@ func (c *controller) attachVolume(ctx context.Context, m *modelv1.Mount, mustExi
 	}
 	v.subpath, v.isSnapshot, v.MustExist = m.GetVolumeSubpath(), volumespec.IsSnapshot(m), mustExist
 	v.noCopy = m.GetVolumeNocopy() || v.subpath != "" || v.isSnapshot
+	v.holdsData = volumespec.HoldsData(m)
+	v.dir, err = c.cfg.Volumes.Attach(ctx, c.spec.Task, c.withOwner(v.Volume))
+	return v, err
+}
+
+// withOwner returns v with the team, the service and the slot of the task.
+func (c *controller) withOwner(v exec.Volume) exec.Volume {
 	if c.spec.Team != nil {
 		v.Team = c.spec.Team()
 	}
-	v.dir, err = c.cfg.Volumes.Attach(ctx, c.spec.Task, v.Volume)
-	return v, err
+	v.Service, v.Slot = cmp.Or(c.spec.ServiceName, c.spec.Service.String()), c.spec.Slot
+	return v
 }
 
 // fillVolumes copies the content of the image into the volumes that are empty. It must follow the

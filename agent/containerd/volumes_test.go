@@ -1,16 +1,22 @@
 package containerd_test
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
+	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/internal/taskstate"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -40,14 +46,14 @@ func TestAVolumeHasTheContentOfTheImageAndOutlivesItsTask(t *testing.T) {
 	}
 }
 
-// TestAVolumeThatTheImageDeclaresEndsWithItsTask runs a container with a read-only root file system. One of
+// TestAVolumeThatTheImageDeclaresIsKeptOnlyIfItsTaskHasWrittenIt runs a container with a read-only root file system. One of
 // the volumes is in a mount of the service, which gets the data instead.
-func TestAVolumeThatTheImageDeclaresEndsWithItsTask(t *testing.T) {
+func TestAVolumeThatTheImageDeclaresIsKeptOnlyIfItsTaskHasWrittenIt(t *testing.T) {
 	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
 	containerdtest.Alias(t, th.HostsDir, "declares.test", server.URL)
 	containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, func(c *v1.Config) {
-		c.Volumes = map[string]struct{}{"/tmp": {}, "/etc/": {}, "/mnt/db": {}, "/proc/x": {}, "/": {}}
+		c.Volumes = map[string]struct{}{"/tmp": {}, "/bin": {}, "/etc/": {}, "/mnt/db": {}, "/proc/x": {}, "/": {}}
 	}))
 	tmpl := shell("mkdir -p /mnt/db && echo row > /mnt/db/table && stat -c %a /tmp && grep -c app /etc/passwd && grep -q localhost /etc/hosts && echo 1 && { echo x > /tmp/x; } 2>/dev/null")
 	tmpl.Container.Image, tmpl.Container.ReadOnly = "declares.test/box:1", true
@@ -61,9 +67,27 @@ func TestAVolumeThatTheImageDeclaresEndsWithItsTask(t *testing.T) {
 			t.Errorf("defaults %d: exit %d, printed %q; want exit %d, the mode and file of the image, and the hosts of the task", defaults, end.Code, got, code)
 		}
 		th.must(c.Remove(th.ctx))
-		if names, err := filepath.Glob(filepath.Join(th.Dir, "volumes", "*")); err != nil || len(names) != 1 || filepath.Base(names[0]) != "data" {
-			t.Errorf("defaults %d: after the task, the node has the volumes %v, %v; want only data", defaults, names, err)
+	}
+	volumes := volume.New(filepath.Join(th.Dir, "volumes"))
+	ctx, stop := context.WithCancel(th.ctx)
+	var keeping sync.WaitGroup
+	keeping.Go(func() { volumes.Run(ctx, slog.New(slog.DiscardHandler)) })
+	defer keeping.Wait()
+	defer stop()
+	var kept []string
+	th.eventually("the anonymous volumes are kept or deleted", func() bool {
+		resp, err := volumes.List(ctx, &dispatchv1.ListVolumesRequest{})
+		th.must(err)
+		kept = nil
+		for _, v := range resp.GetVolumes() {
+			if v.GetAnonymous() {
+				kept = append(kept, v.GetKept().GetTarget())
+			}
 		}
+		return !slices.Contains(kept, "")
+	})
+	if slices.Sort(kept); !slices.Equal(kept, []string{"/etc", "/tmp"}) { // runc has created /etc/hosts, to mount a file there
+		t.Errorf("the node keeps the volumes of %v, want /etc and /tmp, but not the unchanged /bin", kept)
 	}
 	if text, err := os.ReadFile(filepath.Join(th.Dir, "volumes", "data", "_data", "db", "table")); string(text) != "row\n" {
 		t.Errorf("the volume of the service has %q, %v; want the row", text, err)

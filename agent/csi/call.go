@@ -87,7 +87,7 @@ func (m *Manager) CallDriver(ctx context.Context, req *dispatchv1.CallDriverRequ
 	if !leaderMethod().MatchString(req.GetMethod()) {
 		return nil, refuse(errdefs.ErrInvalidArgument, "%.100q is no method of CSI's Identity or Controller service", req.GetMethod())
 	}
-	task := idOf(req.GetTask())
+	task := id.Of(req.GetTask())
 	var t exec.CSITask
 	m.locked(func() { t = m.tasks[task] })
 	if t.Controller == "" || t.Controller != req.GetDriver() || t.Ended {

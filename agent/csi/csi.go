@@ -129,7 +129,7 @@ func (m *Manager) SetTasks(tasks map[id.ID]exec.CSITask) {
 func (m *Manager) SetAttachments(list []*dispatchv1.AssignedAttachment) {
 	assigned := make(map[id.ID]*dispatchv1.AssignedAttachment, len(list))
 	for _, a := range list {
-		if x := idOf(a.GetVolume()); !x.IsZero() && !idOf(a.GetId()).IsZero() && volumespec.ValidateCSIDriver(a.GetDriver()) == nil {
+		if x := id.Of(a.GetVolume()); !x.IsZero() && !id.Of(a.GetId()).IsZero() && volumespec.ValidateCSIDriver(a.GetDriver()) == nil {
 			assigned[x] = a
 		}
 	}
@@ -161,12 +161,6 @@ func (m *Manager) SetLease(lease exec.Lease) {
 	if m.lease = lease; len(m.volumes) > 0 {
 		m.wake()
 	}
-}
-
-// idOf returns the zero id for invalid bytes.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }
 
 // container returns the controller of an existing container.

@@ -61,7 +61,7 @@ func (m *Manager) beginMount(v *volume) (plugin *endpoint, a *dispatchv1.Assigne
 		a = v.assigned
 		if plugin, err = m.endpointOf(a.GetDriver()); err == nil {
 			v.phase, v.needsProbe, v.record = mounting, false, &volumeRecord{
-				Format: recordFormat, Volume: v.id, Attachment: idOf(a.GetId()),
+				Format: recordFormat, Volume: v.id, Attachment: id.Of(a.GetId()),
 				Name: a.GetName(), Driver: a.GetDriver(), Handle: a.GetInfo().GetHandle(), Boot: m.cfg.Boot,
 				Exclusive: anyExclusive(m.waitingClaims(v)),
 			}

@@ -65,7 +65,7 @@ func (v *volume) driver() string {
 
 // attachment returns the assigned attachment, unless the mount belongs to another one.
 func (v *volume) attachment() *dispatchv1.AssignedAttachment {
-	if v.record != nil && v.record.Attachment != idOf(v.assigned.GetId()) {
+	if v.record != nil && v.record.Attachment != id.Of(v.assigned.GetId()) {
 		return nil
 	}
 	return v.assigned
@@ -211,7 +211,7 @@ func (m *Manager) attempt(ctx context.Context, v *volume, s step) {
 		if last.changes != result.changes {
 			last.pause = 0
 		}
-		result.text, result.pause = err.Error(), csicall.NextPause(last.pause)
+		result.text, result.pause = err.Error(), csicall.Backoff.Next(last.pause)
 		if s != stepExpand || !slices.Contains(finalExpandCodes, codeOf(err)) {
 			result.retryAt = time.Now().Add(result.pause)
 		}

@@ -7,18 +7,17 @@ import (
 	"github.com/skep-project/skep/internal/wait"
 )
 
-// The pause before a process is started again. The first restart is immediate, because containers can depend on
-// the process, for example on the DNS server. It then grows from firstPause to maxPause while the process ends within stableAfter.
-const (
-	firstPause  = 100 * time.Millisecond
-	maxPause    = 15 * time.Second
-	stableAfter = 30 * time.Second
-)
+// backoff has the pauses before a process that keeps ending is started again. The first restart is immediate, because
+// containers can depend on the process, for example on the DNS server.
+var backoff = wait.Backoff{First: 100 * time.Millisecond, Max: 15 * time.Second}
+
+// stableAfter is how long a process must run until its next restart counts as the first one.
+const stableAfter = 30 * time.Second
 
 // Repeat calls supervise until ctx ends. It passes each error to report, with the pause
 // before the next call.
 func Repeat(ctx context.Context, supervise func(context.Context) error, report func(err error, pause time.Duration)) {
-	for pause := time.Duration(0); ; pause = min(max(2*pause, firstPause), maxPause) {
+	for pause := time.Duration(0); ; pause = backoff.Next(pause) {
 		begin := time.Now()
 		err := supervise(ctx)
 		if ctx.Err() != nil {

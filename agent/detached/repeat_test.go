@@ -23,7 +23,7 @@ func TestPausesGrowUntilTheProcessIsStable(t *testing.T) {
 			}
 		})
 		const ms = time.Millisecond
-		want := []time.Duration{0, 100 * ms, 200 * ms, 400 * ms, 800 * ms, 1600 * ms, 3200 * ms, 6400 * ms, 12800 * ms, maxPause, 0, 100 * ms}
+		want := []time.Duration{0, 100 * ms, 200 * ms, 400 * ms, 800 * ms, 1600 * ms, 3200 * ms, 6400 * ms, 12800 * ms, backoff.Max, 0, 100 * ms}
 		if !slices.Equal(pauses, want) {
 			t.Errorf("pauses %v, want %v", pauses, want)
 		}

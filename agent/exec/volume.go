@@ -24,8 +24,8 @@ type Volumes interface {
 	// Unmount unmounts the file systems of a task whose container has ended, unless one of another task uses them.
 	// The next task can start on another host, and many file systems can be mounted on one host only.
 	Unmount(ctx context.Context, task id.ID) error
-	// Detach ends the use of all volumes by a task whose container does not exist any more. It
-	// deletes the task's anonymous volumes.
+	// Detach ends the use of all volumes by a task whose container does not exist any more. No other task
+	// gets its anonymous volumes.
 	Detach(ctx context.Context, task id.ID) error
 	// Names returns the names of all volumes.
 	Names() ([]string, error)
@@ -47,10 +47,18 @@ type Volume struct {
 	CheckOptions bool
 	// Pin is set if the managers have bound the volume to this node.
 	Pin *Pin
+	// ReadOnly is true if the task cannot write to the volume.
+	ReadOnly bool
 	// MustExist is true if the volume has to exist already, because the task has used it.
 	MustExist bool
 	// Team is the team of the task, or nil. It must own the name and be allowed the options, also those of an existing volume.
 	Team *modelv1.TeamSpec
+	// Service and Slot name the task. The node lists an anonymous volume with them after the task has ended.
+	Service string
+	Slot    uint64
+	// Beside is set if only the image asks for the volume. It has the named volumes that are meant for the data of the task. The
+	// node reports a task that fills this volume while one of those is empty.
+	Beside []Volume
 }
 
 // A Pin identifies the data of a pinned volume.
@@ -65,6 +73,7 @@ type Pin struct {
 // volumes, by name, also those whose mounts do not have the option pin.
 func VolumeOf(m *modelv1.Mount, pins map[string]Pin) (Volume, error) {
 	v := Volume{Name: m.GetSource(), Target: m.GetTarget(), Labels: m.GetVolumeLabels(), Options: volumespec.DriverOptions(m), CheckOptions: m.GetCheckOptions()}
+	v.ReadOnly = !volumespec.Writes(m)
 	if volumespec.IsSnapshot(m) {
 		v.Options, v.CheckOptions = nil, false
 	}

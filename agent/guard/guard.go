@@ -23,11 +23,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/detached"
@@ -328,17 +328,18 @@ func (m *Manager) setProcess(task id.ID, inner uint64, stop syscall.Signal) erro
 
 // innerPID returns the id of a process in its own PID namespace.
 func innerPID(pid uint32) (uint64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	p, err := procfs.NewProc(int(pid))
 	if err != nil {
 		return 0, err
 	}
-	_, after, _ := strings.Cut(string(status), "\nNSpid:")
-	line, _, _ := strings.Cut(after, "\n")
-	ids := strings.Fields(line)
-	if len(ids) < 2 {
+	status, err := p.NewStatus()
+	if err != nil {
+		return 0, err
+	}
+	if len(status.NSpids) < 2 {
 		return 0, errors.New("it is in no namespace of its own")
 	}
-	return strconv.ParseUint(ids[len(ids)-1], 10, 32)
+	return status.NSpids[len(status.NSpids)-1], nil
 }
 
 // End implements [exec.Guards].

@@ -28,7 +28,7 @@ func TestACheckThatPassesAndFailsInTurnsChangesTheReadinessRarely(t *testing.T) 
 	if changes < 100 || changes > 130 {
 		t.Errorf("%d changes in an hour, want about two a minute", changes)
 	}
-	for range (maxHold + calmTime) / time.Second {
+	for range (holds.Max + calmTime) / time.Second {
 		check(true)
 	}
 	if check(false) || !check(true) {

@@ -178,7 +178,7 @@ func TestTheManualDescribesEachCheck(t *testing.T) {
 }
 
 func TestTheDataPortIsThatOfTheSwarmOrTheRouterOrElseADefault(t *testing.T) {
-	h := hostWith(t, "/proc/net/udp=  sl  local_address rem_address\n  7: 00000000:0FA0 00000000:0000 07\n 12: 00000000:CA6C 00000000:0000 07")
+	var h Host
 	for _, tt := range []struct {
 		given, ofRouter uint16
 		isWorker        bool
@@ -190,7 +190,7 @@ func TestTheDataPortIsThatOfTheSwarmOrTheRouterOrElseADefault(t *testing.T) {
 		{0, 0, true, "[51820 4789] false"},
 	} {
 		h.DataPort, h.IsWorker = tt.given, tt.isWorker
-		if got := fmt.Sprint(h.dataPortsWith(func(port uint16) bool { return port == tt.ofRouter })); got != tt.want {
+		if got := fmt.Sprint(h.dataPortsWith([]uint16{4000, 51820}, func(port uint16) bool { return port == tt.ofRouter })); got != tt.want {
 			t.Errorf("%+v: got %s", tt, got)
 		}
 	}

@@ -7,14 +7,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/internal/hostreport"
-	"github.com/skep-project/skep/internal/lazy"
+	"github.com/skep-project/skep/internal/sockets"
 )
 
 // This file looks for other programs on the ports between nodes. It reads the sockets of the host and does not bind the ports,
@@ -35,15 +36,14 @@ func checkManagerPort(_ context.Context, h Host) hostreport.Result {
 // dataPorts returns the UDP ports that the data path of the host can have. One port with isKnown false is the default of a new swarm.
 // A worker learns the port only with its first task, so until then its swarm can have the default with or without encryption.
 func (h Host) dataPorts() (ports []uint16, isKnown bool) {
-	return h.dataPortsWith(router.New(router.Config{RunDir: h.RunDir}).HasKernelPort)
+	return h.dataPortsWith(udpPorts(), router.New(router.Config{RunDir: h.RunDir}).HasKernelPort)
 }
 
-// dataPortsWith is dataPorts for a router that has the UDP ports for which routerHas is true.
-func (h Host) dataPortsWith(routerHas func(port uint16) bool) (ports []uint16, isKnown bool) {
+// dataPortsWith is dataPorts for a host with the open UDP ports, of which the router has those for which routerHas is true.
+func (h Host) dataPortsWith(open []uint16, routerHas func(port uint16) bool) (ports []uint16, isKnown bool) {
 	if h.DataPort != 0 {
 		return []uint16{h.DataPort}, true
 	}
-	open := h.udpPorts()
 	switch i := slices.IndexFunc(open, routerHas); {
 	case i >= 0:
 		return open[i : i+1], true
@@ -77,14 +77,11 @@ func checkDataPort(_ context.Context, h Host) (results []hostreport.Result, err 
 	return results, nil
 }
 
-// unconnectedSocket matches the local port of a socket without a peer in /proc/net/udp or /proc/net/udp6.
-var unconnectedSocket = lazy.Regexp(`(?m)^ *\d+: [0-9A-F]+:([0-9A-F]{4}) 0+:0000 `)
-
 // udpPorts returns the UDP ports on which the host listens.
-func (h Host) udpPorts() (ports []uint16) {
-	for _, match := range unconnectedSocket().FindAllStringSubmatch(h.read("/proc/net/udp")+"\n"+h.read("/proc/net/udp6"), -1) {
-		port, _ := strconv.ParseUint(match[1], 16, 16) // the pattern allows only valid numbers
-		ports = append(ports, uint16(port))
+func udpPorts() (ports []uint16) {
+	listening, _ := sockets.Listening("udp") // checkPort reports the error
+	for _, s := range listening {
+		ports = append(ports, s.Local.Port())
 	}
 	slices.Sort(ports)
 	return slices.Compact(ports)
@@ -112,11 +109,12 @@ func (h Host) checkPort(protocol string, port uint16, problem func(taken string)
 
 // otherUser names what has a socket, or returns "" if Skep has it or the socket is closed by now.
 func (h Host) otherUser(protocol string, port uint16, inode string) string {
-	if process := processWith(inode); process != "" {
+	if process, found := router.ProcessesWith(inode)[inode]; found {
 		if runsSkep(process) {
 			return ""
 		}
-		return fmt.Sprintf("the process %s (%s)", h.read(process+"/comm"), filepath.Base(process))
+		name, _ := process.Comm() // the process can have ended
+		return fmt.Sprintf("the process %s (%d)", name, process.PID)
 	}
 	if open, _ := router.SocketsAt(protocol, port); !slices.Contains(open, inode) { // the list could be read a moment ago
 		return ""
@@ -130,24 +128,10 @@ func (h Host) otherUser(protocol string, port uint16, inode string) string {
 	return "another WireGuard or VXLAN link"
 }
 
-// processWith returns the directory in /proc of a process that has the socket, or "".
-func processWith(inode string) string {
-	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
-	for _, process := range processes {
-		files, _ := os.ReadDir(process + "/fd") // a process can end at any time
-		for _, f := range files {
-			if target, _ := os.Readlink(process + "/fd/" + f.Name()); target == "socket:["+inode+"]" {
-				return process
-			}
-		}
-	}
-	return ""
-}
-
 // runsSkep reports whether a process runs this program, or a ctl of another version, also one that an upgrade has replaced.
-func runsSkep(process string) bool {
-	program, err := os.Readlink(process + "/exe")
-	self, _ := os.Executable() // without it, the name decides
+func runsSkep(process procfs.Proc) bool {
+	program, _ := process.Executable() // empty after an error
+	self, _ := os.Executable()         // without it, the name decides
 	program = strings.TrimSuffix(program, " (deleted)")
-	return err == nil && (program == self || filepath.Base(program) == "ctl")
+	return program != "" && (program == self || filepath.Base(program) == "ctl")
 }

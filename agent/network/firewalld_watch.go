@@ -9,7 +9,6 @@ import (
 
 	"github.com/skep-project/skep/agent/network/firewalld"
 	"github.com/skep-project/skep/agent/network/netns"
-	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -37,8 +36,6 @@ type firewalldWatch struct {
 	log    *slog.Logger
 	look   pacedLook
 	logged string // the last error of a pass that was logged; empty after a success
-	// upgraded is true if the table of firewalld has none of the rules that version 0.3 has put there.
-	upgraded bool
 
 	mu sync.Mutex // guards the fields below; held for memory only
 	// first is the first pass for the current router; nil: there is no router.
@@ -148,14 +145,7 @@ func (w *firewalldWatch) release(ctx context.Context) {
 
 // pass logs each failure once. The next update of the router causes another attempt.
 func (w *firewalldWatch) pass(ctx context.Context) {
-	err := netns.Do(w.host, func() error {
-		err := w.keeper.Pass(ctx)
-		if err == nil && !w.upgraded { // only now do containers work without these rules
-			err = router.RemoveFromFirewalld()
-			w.upgraded = err == nil
-		}
-		return err
-	})
+	err := netns.Do(w.host, func() error { return w.keeper.Pass(ctx) })
 	if err == nil {
 		w.logged = ""
 	} else if err.Error() != w.logged && ctx.Err() == nil {

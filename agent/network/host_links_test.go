@@ -8,8 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -138,30 +136,6 @@ func TestTheOperatorCanRouteWithLinksThatTheDaemonHasOpened(t *testing.T) {
 	expect(t, machine, "10.98.1.2", "eth1 saw 10.98.2.2")
 	must(t, p.h1.manager.router.Remove(t.Context()))
 	expect(t, machine, "10.98.1.2", "eth1 saw 10.98.2.2")
-}
-
-// Version 0.1 has rules only for the links in its file, and does not add one that it does not need, such as eth1.
-func TestVersion01FindsTheOpenedLinksAfterAStepBack(t *testing.T) {
-	p := newPair(t, newWire(t))
-	p.h1.stop() // the test compares all objects itself
-	p.h1.addNetwork(1)
-	file := filepath.Join(p.h1.runDir, "net", "forwarding")
-	wantListed := func(when string, want ...string) {
-		t.Helper()
-		p.h1.applyHere()
-		text, err := os.ReadFile(file)
-		if got := strings.Fields(string(text)); !slices.Equal(got, want) {
-			t.Errorf("%s: the file lists %q, %v; want %q", when, got, err, want)
-		}
-	}
-	wantListed("before the step back", "eth0", "eth1")
-
-	must(t, os.WriteFile(file, []byte("eth0\neth1"), 0o600))
-	must(t, p.h1.kernel.Do(func() error { return netns.SetSysctl("ipv4/conf/eth0/forwarding", "1") }))
-	wantListed("after the next upgrade", "eth0", "eth1")
-
-	must(t, p.h1.kernel.Do(func() error { return netns.SetSysctl("ipv4/conf/eth1/forwarding", "1") }))
-	wantListed("after the operator has taken a link over", "eth0")
 }
 
 func TestALinkForwardsNoPacketsBeforeTheHostHasItsRules(t *testing.T) {

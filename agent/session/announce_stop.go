@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -17,8 +16,7 @@ var ErrNoSession = errors.New("no open session with a manager")
 var errFarewellCommitted = errors.New("the managers have committed the stop announcement")
 
 // AnnounceStop sends the reason why this node's session ends, after all unsent task states.
-// It returns when the managers have committed it or ctx ends. A manager of feature level
-// 1 ends the stream instead of reporting the commit. The client opens no other session
+// It returns when the managers have committed it or ctx ends. The client opens no other session
 // after AnnounceStop unless it returns ErrNoSession.
 func (c *Client) AnnounceStop(ctx context.Context, kind modelv1.Farewell) error {
 	c.mu.Lock()
@@ -41,7 +39,7 @@ func (c *Client) AnnounceStop(ctx context.Context, kind modelv1.Farewell) error 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if main.level >= featurelevel.Second && !main.farewellCommitted {
+	if !main.farewellCommitted {
 		c.reopen()
 		return fmt.Errorf("the session ended before the stop announcement was committed: %w", ErrNoSession)
 	}

@@ -236,6 +236,8 @@ type Status struct {
 	// Confirmed is true if the leader has confirmed a heartbeat of this session and no
 	// heartbeat has waited for longer than a third of the lease.
 	Confirmed bool
+	// HasAssignments is true if the worker has applied assignments of this session.
+	HasAssignments bool
 	// Waiting is the number of task states that are not acknowledged.
 	Waiting int
 	// Description is the last argument of Describe. The caller must not change it.
@@ -264,7 +266,7 @@ func (c *Client) Status() Status {
 	}
 	c.mu.Unlock()
 	if main != nil {
-		s.Manager = main.manager
+		s.Manager, s.HasAssignments = main.manager, main.hasApplied.Load()
 		s.Confirmed = main.heartbeats.confirmed(time.Now())
 	}
 	return s

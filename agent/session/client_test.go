@@ -116,7 +116,7 @@ func TestUnreachableManagerCostsOneTimeout(t *testing.T) {
 	withFixture(t, 2, func(t *testing.T, f *fixture) {
 		f.managers[0].set(func() { f.managers[0].unreachable = true })
 		f.start(t)
-		within(t, firstHelloTimeout+100*time.Millisecond, "a session with the other manager", func() bool { return f.managers[1].connected() == 1 })
+		within(t, helloTimeouts.First+100*time.Millisecond, "a session with the other manager", func() bool { return f.managers[1].connected() == 1 })
 	})
 }
 
@@ -136,7 +136,7 @@ func TestClientReconnectsAfterAllManagersWereDown(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		f.managers[1].start(t)
-		within(t, maxPause+firstHelloTimeout, "a session", func() bool { return f.Status().Confirmed })
+		within(t, backoff.Max+helloTimeouts.First, "a session", func() bool { return f.Status().Confirmed })
 	})
 }
 
@@ -148,7 +148,7 @@ func TestStartupFailuresAreNotLogged(t *testing.T) {
 		away := errgrpc.ToGRPC(fmt.Errorf("this manager is out of contact: %w", errdefs.ErrUnavailable))
 		m.set(func() { m.refusal = away })
 		f.start(t)
-		time.Sleep(3 * firstPause / 2) // at least one more attempt
+		time.Sleep(3 * backoff.First / 2) // at least one more attempt
 		m.set(func() { m.refusal = nil })
 		within(t, time.Second, "a session", func() bool { return f.Status().Confirmed })
 		synctest.Wait()
@@ -211,7 +211,7 @@ func TestStatusReportsDisconnectedTimeAndError(t *testing.T) {
 			t.Errorf("status: error %v since %v, want the address of a manager and %v", alone.Err, alone.Since, began)
 		}
 		f.managers[0].start(t)
-		within(t, maxPause+firstHelloTimeout, "a session", func() bool { return f.Status().Confirmed })
+		within(t, backoff.Max+helloTimeouts.First, "a session", func() bool { return f.Status().Confirmed })
 		if alone := f.Status().Disconnected; alone.Err != nil {
 			t.Errorf("with a session: error %v, want none", alone.Err)
 		}

@@ -93,7 +93,7 @@ func TestAppliedIndexIsSentWithHeartbeat(t *testing.T) {
 func TestAnnounceStopWaitsForCommit(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		m := f.managers[0]
-		m.level, m.commits = 2, 300*time.Millisecond
+		m.commits = 300 * time.Millisecond
 		f.start(t)
 		f.current(t)
 		began := time.Now()
@@ -113,9 +113,6 @@ func TestAnnounceStopWaitsForCommit(t *testing.T) {
 
 func TestUncommittedFarewellGoesToNextManager(t *testing.T) {
 	withFixture(t, 2, func(t *testing.T, f *fixture) {
-		for _, m := range f.managers {
-			m.level = 2
-		}
 		f.start(t)
 		first := f.current(t)
 		first.set(func() { first.noCommit = true })

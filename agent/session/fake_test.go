@@ -42,7 +42,6 @@ type manager struct {
 	slow        time.Duration // time from a session's opening to its welcome
 	noConfirm   bool          // confirms no heartbeat
 	noCommit    bool          // acknowledges no report and no farewell
-	level       uint32        // feature level
 	commits     time.Duration // how long it takes to commit a farewell
 	upTo        uint64        // confirms no heartbeat of a session with a greater counter; 0: confirms all
 	from        uint64        // confirms no heartbeat of a session with a smaller counter
@@ -95,7 +94,7 @@ func (m *manager) Session(s dispatchv1.Dispatch_SessionServer) error {
 	end, refusal := m.end, m.refusal
 	m.opens = append(m.opens, open.GetOpen())
 	m.sessions[s] = true
-	list, first, slow, level := m.list, m.first, m.slow, m.level
+	list, first, slow := m.list, m.first, m.slow
 	m.mu.Unlock()
 	select {
 	case <-time.After(slow):
@@ -110,7 +109,7 @@ func (m *manager) Session(s dispatchv1.Dispatch_SessionServer) error {
 		return s.Send(&dispatchv1.SessionResponse{End: end})
 	}
 	parameters := &dispatchv1.SessionParameters{
-		Hello:           &rpcv1.Hello{Cluster: cluster.Bytes(), FeatureLevel: level},
+		Hello:           &rpcv1.Hello{Cluster: cluster.Bytes()},
 		HeartbeatPeriod: int64(2 * time.Second), Lease: int64(12 * time.Second),
 	}
 	if err := s.Send(&dispatchv1.SessionResponse{Parameters: parameters, Managers: list}); err != nil {
@@ -141,11 +140,11 @@ func (m *manager) answer(s dispatchv1.Dispatch_SessionServer, number uint64, req
 	if !m.noCommit {
 		r.Reports = req.GetReports().GetSequence()
 	}
-	commits, noCommit, level := m.commits, m.noCommit, m.level
+	commits, noCommit := m.commits, m.noCommit
 	m.mu.Unlock()
 	if req.GetFarewell() != 0 {
 		m.set(func() { m.farewells = append(m.farewells, req.GetFarewell()) })
-		if level < 2 || noCommit {
+		if noCommit {
 			return true, nil
 		}
 		time.Sleep(commits)

@@ -10,24 +10,25 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skep-project/skep/internal/wait"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 )
 
-// The client tries every manager once without a pause, then again after a growing pause.
 const (
-	firstPause = 50 * time.Millisecond
-	maxPause   = 2 * time.Second
-	// firstHelloTimeout limits the wait for a manager's hello in the first round. Later
-	// rounds wait longer, because a manager may have to catch up or to serve ten thousand
-	// agents at once. If all of them gave up early, none would get a session.
-	firstHelloTimeout = 1500 * time.Millisecond
-	maxHelloTimeout   = 30 * time.Second
 	// quietRounds is the number of failed rounds before the first session that are not
 	// logged: a manager that starts with its node is not elected yet.
 	quietRounds = 3
 	// warnRounds is the number of failed rounds after which the client logs a warning.
 	warnRounds = 5
 )
+
+// helloTimeouts limits the wait for a manager's hello in each round. Later rounds wait
+// longer, because a manager may have to catch up or to serve ten thousand agents at once.
+// If all of them gave up early, none would get a session.
+var helloTimeouts = wait.Backoff{First: 1500 * time.Millisecond, Max: 30 * time.Second}
+
+// backoff has the pauses between rounds. In a round, the client tries every manager once without a pause.
+var backoff = wait.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
 
 // loop is the state of Run. Only Run's goroutine uses it.
 type loop struct {
@@ -236,7 +237,7 @@ func (l *loop) schedule(ctx context.Context) {
 		l.retry.Reset(0)
 		return
 	}
-	pause := min(firstPause<<min(l.rounds, 8), maxPause)
+	pause := backoff.After(l.rounds + 1)
 	l.retry.Reset(pause/2 + rand.N(pause/2+1))
 	l.rounds++
 	if l.rounds == warnRounds && l.main == nil {
@@ -267,7 +268,7 @@ func (l *loop) tryNext(ctx context.Context) {
 		k.conn, k.certificate = l.spare.conn, l.spare.certificate
 	}
 	l.next, l.spare = k, nil
-	timeout := min(firstHelloTimeout<<min(l.rounds, 8), maxHelloTimeout)
+	timeout := helloTimeouts.After(l.rounds + 1)
 	l.streams.Go(func() {
 		err := k.run(streamCtx, timeout)
 		stop()

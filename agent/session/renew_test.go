@@ -90,7 +90,7 @@ func TestFailedRenewalKeepsOldStream(t *testing.T) {
 					t.Errorf("another session was tried %d times in a minute, want 4 to 59", n-1)
 				}
 				m.set(func() { tt.mend(m) })
-				within(t, maxPause+maxHelloTimeout+time.Second, "the new session alone", func() bool {
+				within(t, backoff.Max+helloTimeouts.Max+time.Second, "the new session alone", func() bool {
 					f.Client.mu.Lock()
 					fresh := f.main.certificate == f.renewals
 					f.Client.mu.Unlock()

@@ -20,7 +20,6 @@ func TestTheManagersCanGiveALeaseForARestart(t *testing.T) {
 		}
 		lease(time.Second)
 		m.set(func() {
-			m.level = 2
 			m.first = []*dispatchv1.SessionResponse{{Assignments: &dispatchv1.Assignments{History: history.Bytes(), Index: 1, Complete: true}}}
 		})
 		var last exec.Lease

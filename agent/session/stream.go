@@ -56,8 +56,6 @@ type managerStream struct {
 	periodReset   chan struct{}         // capacity 1: restarts the heartbeat period
 	heartbeatNow  chan struct{}         // capacity 1: the next heartbeat must not wait for its period
 	heartbeats    *heartbeats
-	// level is the manager's feature level. It is set before helloReceived is closed.
-	level uint32
 	// farewellCommitted is true if the managers have committed the farewell. It is set
 	// before done is closed.
 	farewellCommitted bool
@@ -236,7 +234,6 @@ func (ms *managerStream) handleWelcome(ctx context.Context, params *dispatchv1.S
 		return fmt.Errorf("the manager belongs to another cluster (%x, want %x)", got, want)
 	}
 	ms.applyTimings(params)
-	ms.level = params.GetHello().GetFeatureLevel()
 	close(ms.helloReceived)
 	ms.client.sendEvent(ctx, event{stream: ms, kind: welcomed})
 	return nil

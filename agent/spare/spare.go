@@ -45,13 +45,14 @@ const (
 	// settleTime is the time between a request and its first pull. The managers withdraw a request that was only due to a late
 	// report, for example about an image that was loaded from an archive.
 	settleTime = 5 * time.Second
-	// firstPause is the pause after a failed pull. Each further failure doubles the pause, up to maxPause.
-	firstPause, maxPause = 30 * time.Second, 30 * time.Minute
 	// busyPause is the pause while tasks pull images.
 	busyPause = 2 * time.Second
 	// patience is the time for which the pulls of tasks can delay a spare image before that is a fault. The managers then ask another node.
 	patience = 10 * time.Minute
 )
+
+// backoff has the pauses after failed pulls.
+var backoff = wait.Backoff{First: 30 * time.Second, Max: 30 * time.Minute}
 
 // Runtime is a container runtime that has images.
 type Runtime interface {
@@ -101,7 +102,7 @@ type retry struct {
 
 // backOff postpones the next attempt for twice as long as before. The random part separates the nodes.
 func (r *retry) backOff(err error) {
-	r.pause, r.err = min(max(firstPause, 2*r.pause), maxPause), err
+	r.pause, r.err = backoff.Next(r.pause), err
 	r.at = time.Now().Add(r.pause + rand.N(r.pause/4)) //nolint:gosec // not a secret
 }
 
@@ -253,7 +254,7 @@ func (k *Keeper) takeDue(cancel context.CancelFunc) (_ *pull, next time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(k.outages, func(_ string, r *retry) bool { return now.Sub(r.at) > maxPause })
+	maps.DeleteFunc(k.outages, func(_ string, r *retry) bool { return now.Sub(r.at) > backoff.Max })
 	var due *pull
 	for _, p := range k.pulls {
 		at := p.at
@@ -306,7 +307,7 @@ func (k *Keeper) record(p *pull, err error, cancelled bool) (pause time.Duration
 	case errors.Is(err, exec.ErrTaskPulls), errors.Is(err, exec.ErrUnavailable):
 		return busyPause, false
 	case errors.Is(err, exec.ErrSpareYielded): // the download starts again, so it must not follow each pull of a task
-		return firstPause, false
+		return backoff.First, false
 	case errors.Is(err, exec.ErrNoRoom): // the runtime does not ask the registry until there is room
 		p.retry = retry{at: time.Now().Add(listPeriod), err: err}
 	case errors.Is(err, exec.ErrRegistryUnreachable):

@@ -149,7 +149,7 @@ func TestAnUnreachableRegistryGetsFewRequestsForAllItsImages(t *testing.T) {
 			t.Errorf("%d pulls in an hour, and the faults %v; want at most 7, and the cause for all 100 images", f.attempts, faults)
 		}
 		f.with(func() { f.err = nil })
-		pass(2 * maxPause)
+		pass(2 * backoff.Max)
 		if got := k.Inventory(); len(got.GetKeys()) != 100 || len(got.GetFaults()) > 0 {
 			t.Errorf("after the outage: %d images and the faults %v, want 100 and none", len(got.GetKeys()), got.GetFaults())
 		}

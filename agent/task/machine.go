@@ -26,6 +26,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 // State is a desired or an observed state of a task.
@@ -95,8 +96,7 @@ const maxAttempts = 9
 
 // RetryDelay returns the pause before the next attempt, after the given number of failures.
 func RetryDelay(tries int) time.Duration {
-	const first, longest = 100 * time.Millisecond, 10 * time.Second
-	return min(first<<min(tries-1, 10), longest)
+	return wait.Backoff{First: 100 * time.Millisecond, Max: 10 * time.Second}.After(tries)
 }
 
 // An Outcome is the result of an action: an error, an exit, or plain success.

@@ -58,7 +58,8 @@ type Runner struct {
 	hostStops bool
 	// unhealthy is the reason why the container is unhealthy. The task is then stopped too.
 	unhealthy string
-	held      bool // see Hold
+	evicted   string // see Evict
+	held      bool   // see Hold
 	// created is true if this runner has seen that the container exists. A task can be READY without one.
 	created bool
 	started bool // Start has succeeded
@@ -101,6 +102,15 @@ func (r *Runner) StopWithHost() {
 	r.interrupt()
 }
 
+// Evict stops the task because this node must not run it any more. The task becomes ORPHANED with the reason, so that
+// it gets a successor under every restart policy.
+func (r *Runner) Evict(reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.evicted = reason
+	r.interrupt()
+}
+
 // Hold prevents the preparation and start of a task that has not reached STARTING, or
 // allows them again. A held task can still be stopped.
 func (r *Runner) Hold(held bool) {
@@ -121,7 +131,7 @@ func (r *Runner) interrupt() {
 // plan returns the action that the task needs now. The caller holds r.mu.
 func (r *Runner) plan() Action {
 	desired := r.desired
-	if r.hostStops || r.unhealthy != "" {
+	if r.hostStops || r.unhealthy != "" || r.evicted != "" {
 		desired = max(desired, taskstate.Shutdown)
 	}
 	action := Plan(desired, r.status.GetState())
@@ -144,9 +154,12 @@ func (r *Runner) stopTransition(o Outcome, began time.Time) Transition {
 		return NextTransition(Stop, o, 0)
 	case r.unhealthy != "":
 		return unhealthyTransition(o, r.unhealthy)
-	default:
-		return hostStopTransition(o, began)
 	}
+	tr := hostStopTransition(o, began)
+	if r.evicted != "" && tr.State == taskstate.Orphaned {
+		tr.Error = r.evicted
+	}
+	return tr
 }
 
 // Recheck makes a runner that waits for its container query the runtime again, because it

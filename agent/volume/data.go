@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -103,11 +104,11 @@ func (m *Manager) dataFault(name string, r record) (string, error) {
 	return "", nil
 }
 
-// checkData returns an error if a volume has lost its data. Pinned then leaves it out until the data is back.
+// checkData returns an error if a volume has older data, or has lost its data. Pinned leaves out a lost one until the data is back.
 func (m *Manager) checkData(name string, r record) error {
 	fault, err := m.dataFault(name, r)
 	if fault == "" {
-		return err
+		return cmp.Or(err, m.checkGeneration(name, r))
 	}
 	m.lost.Store(name, true)
 	return m.missing(name, fault)
@@ -162,6 +163,7 @@ func (m *Manager) recordEnd(ctx context.Context, name string, task id.ID) error 
 	}
 	info, err := file.Stat()
 	if err == nil && info.Size() == 0 {
+		m.markUse(name)
 		if err = m.storeChangedState(ctx, name); err == nil {
 			_, err = file.WriteString(endedTask)
 		}

@@ -39,7 +39,10 @@ func (m *Manager) Fill(ctx context.Context, task id.ID, v exec.Volume, source st
 	defer leave()
 	data, err := os.OpenRoot(m.path(name, dataDir))
 	if err == nil {
-		err = errors.Join(fill(ctx, data, source), data.Close())
+		before, failed := firstEntries(data, 2)
+		if err = errors.Join(failed, fill(ctx, data, source), data.Close()); err == nil && len(before) == 0 {
+			_ = m.recordImage(ctx, name) // without the record, the files count as written by the task
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("volume %s: copy the image's content: %w", name, err)

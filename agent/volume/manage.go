@@ -55,6 +55,7 @@ func (m *Manager) describe(ctx context.Context, name string, size bool) (*modelv
 	v := &modelv1.NodeVolume{
 		Name: name, CreatedAt: r.CreatedAt.UnixNano(), Labels: r.Labels, Options: volumespec.VisibleOptions(r.Options),
 		Path: m.path(name, dataDir), Anonymous: r.Anonymous, Copy: r.copyID(), Unused: m.isUnused(name, r), Origin: r.Origin.message(),
+		Kept: r.keptMessage(),
 	}
 	if x, err := id.Parse(r.ID); err == nil {
 		v.Id = x.Bytes()
@@ -127,6 +128,9 @@ func (m *Manager) Remove(ctx context.Context, req *dispatchv1.RemoveVolumeReques
 		return nil, err
 	}
 	defer wait.Notify(m.changed)
+	if r.isKept() || r.isKeepable() && m.isWritten(ctx, name, r) {
+		return &dispatchv1.RemoveVolumeResponse{}, m.deleteWritten(ctx, verdict{name, reasonRemoved}, r, time.Now())
+	}
 	return &dispatchv1.RemoveVolumeResponse{}, m.delete(name, r)
 }
 

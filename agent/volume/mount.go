@@ -142,10 +142,14 @@ func (m *Manager) Unmount(ctx context.Context, task id.ID) error {
 }
 
 // unmountAfter unmounts the file system of a volume if a task was the last one that ran with it. For a
-// pinned volume without one, it records the end of the task.
+// pinned or anonymous volume without one, it records the end of the task.
 func (m *Manager) unmountAfter(ctx context.Context, name string, task id.ID) error {
 	r, err := m.read(name)
 	if err == nil && r.guardsData() {
+		return m.recordEnd(ctx, name, task)
+	}
+	if err == nil && r.isKeepable() {
+		defer m.notifyEnded()
 		return m.recordEnd(ctx, name, task)
 	}
 	if err != nil || r.Options["device"] == "" {

@@ -48,8 +48,13 @@ func (m *Manager) pin(name string, r *record, x id.ID) error {
 		return err
 	}
 	r.ID, r.Origin, r.dataState = x.String(), origin{}, dataState{}
+	r.keepForGood()
 	defer wait.Notify(m.changed)
-	return m.create(name, *r)
+	if err := m.create(name, *r); err != nil {
+		return err
+	}
+	defer m.resetGeneration(name, *r)
+	return m.raiseGeneration(name, *r, 0)
 }
 
 // checkPinned returns an error if this node cannot have another pinned volume.

@@ -91,7 +91,7 @@ func (m *Mover) receive(ctx context.Context, t *transfer, req *dispatchv1.Receiv
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return m.adopt(part, name, record{
+	return m.adopt(part, name, req.GetGeneration(), record{
 		ID: x.String(), Copy: move.String(), CreatedAt: time.Unix(0, v.GetCreatedAt()).UTC(), Labels: v.GetLabels(), Origin: originOf(v.GetOrigin()),
 	})
 }
@@ -151,14 +151,15 @@ func (m *Mover) fetch(ctx context.Context, t *transfer, req *dispatchv1.ReceiveV
 	return nil
 }
 
-// adopt makes the complete copy in the directory part a volume.
-func (m *Mover) adopt(part, name string, r record) error {
+// adopt makes the complete copy in the directory part a volume, with a counter above generation.
+func (m *Mover) adopt(part, name string, generation uint64, r record) error {
 	if err := m.volumes.create(part, r); err != nil {
 		return err
 	}
-	if err := m.volumes.storeState(part); err != nil {
+	if err := errors.Join(m.volumes.storeState(part), m.volumes.raiseGeneration(part, r, generation)); err != nil {
 		return err
 	}
+	defer m.volumes.resetGeneration(name, r)
 	if err := os.Rename(m.volumes.path(part), m.volumes.path(name)); err != nil {
 		return err
 	}

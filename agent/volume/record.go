@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -31,10 +32,18 @@ type record struct {
 	Labels    map[string]string `json:"labels,omitempty"`
 	// Options are those of Docker's local driver: type, device and o.
 	Options map[string]string `json:"options,omitempty"`
-	// Anonymous is true if the volume ends with its task.
-	Anonymous bool `json:"anonymous,omitempty"`
+	// Anonymous is true if the volume belongs to one task. Owner is zero if version 0.4 or an older one has created the volume,
+	// and Kept is zero until the task has ended.
+	Anonymous bool    `json:"anonymous,omitempty"`
+	Owner     owner   `json:"owner,omitzero"`
+	Kept      keeping `json:"kept,omitzero"`
+	// Image is the content that an image has copied into the volume.
+	Image content `json:"image,omitzero"`
 	// Unused is true until a task has got the volume. Until then its options can change.
 	Unused bool `json:"unused,omitempty"`
+	// HadReplica is false while only readers and tasks of global services have had the volume. Each node has such a copy, so it
+	// must not attract a new replica. It is nil if that is not known, as in the records of version 0.4.
+	HadReplica *bool `json:"had_replica,omitempty"`
 	// Origin is the backup from which the data was restored.
 	Origin origin `json:"origin,omitzero"`
 	// dataState is the state in which tasks had the data of a pinned volume.
@@ -104,6 +113,9 @@ func (m *Manager) create(name string, r record) error {
 	}
 	if err := m.write(name, r); err != nil {
 		return err
+	}
+	if !r.Anonymous {
+		wait.Notify(m.changed)
 	}
 	parent, err := os.OpenRoot(m.dir)
 	if err != nil {

@@ -154,6 +154,12 @@ func (m *Manager) releaseSource(name string) error {
 // meant for the former volume.
 func (m *Manager) markSource(req *dispatchv1.RenameVolumeRequest, r record) error {
 	r.Copy, r.Origin = id.New().String(), cmp.Or(originOf(req.GetOrigin()), r.Origin)
+	if req.GetGeneration() != 0 { // an operator has accepted older data
+		if err := m.raiseGeneration(req.GetSource(), r, req.GetGeneration()); err != nil {
+			return err
+		}
+	}
+	defer m.resetGeneration(req.GetName(), r)
 	return errors.Join(m.write(req.GetSource(), r), m.storeState(req.GetSource()))
 }
 

@@ -75,7 +75,15 @@ func diskUsage(ctx context.Context, dir string) (int64, error) {
 }
 
 // measureDir also counts the files. With an error, it returns what it has counted until then.
-func measureDir(ctx context.Context, dir string) (size exec.DiskSize, err error) {
+func measureDir(ctx context.Context, dir string) (exec.DiskSize, error) {
+	return walk(ctx, dir, func(string, int, *unix.Stat_t) error { return nil })
+}
+
+// A visitor gets each file and directory of a walk. An error ends the walk.
+type visitor func(name string, depth int, st *unix.Stat_t) error
+
+// walk is measureDir with a visitor.
+func walk(ctx context.Context, dir string, visit visitor) (size exec.DiskSize, err error) {
 	root, err := os.Open(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return size, nil
@@ -88,7 +96,7 @@ func measureDir(ctx context.Context, dir string) (size exec.DiskSize, err error)
 	if err := unix.Fstat(int(root.Fd()), &st); err != nil { //nolint:gosec // a file descriptor
 		return size, &fs.PathError{Op: "stat", Path: dir, Err: err}
 	}
-	u := usage{ctx: ctx, bytes: float64(st.Blocks * blockSize)}
+	u := usage{ctx: ctx, visit: visit, bytes: float64(st.Blocks * blockSize)}
 	err = u.add(root, 1)
 	return exec.DiskSize{Bytes: uint64(math.Round(u.bytes)), Files: u.files}, err
 }
@@ -117,6 +125,7 @@ const blockSize = 512
 // usage is the sum of a measurement. bytes has fractions, because each link of a file adds its part.
 type usage struct {
 	ctx   context.Context //nolint:containedctx // that of the measurement
+	visit visitor
 	bytes float64
 	files uint64
 }
@@ -148,6 +157,9 @@ func (u *usage) addFile(dir *os.File, name string, depth int) error {
 	}
 	if err != nil {
 		return &fs.PathError{Op: "stat", Path: name, Err: err}
+	}
+	if err := u.visit(name, depth, &st); err != nil {
+		return err
 	}
 	u.files++
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {

@@ -10,11 +10,13 @@
 // through the streams of package agent/streams. A [Mover] copies pinned volumes from one node to another.
 //
 // Invariants:
-//   - A volume is deleted only by Remove, or with its task if it is anonymous.
+//   - A volume with a name is deleted only by Remove.
+//   - An anonymous volume that its task has written is deleted only by Remove or by the limits of [Manager.Run], and
+//     each such deletion is recorded first.
 //   - No deletion reaches into a file system that an operator has mounted in a volume.
 //   - The content of an image is copied into a volume completely or not at all, before a container
 //     starts with it, and only if the volume is empty.
-//   - No task and no move gets a pinned volume whose directory has lost its disk or its content.
+//   - No task and no move gets a pinned volume whose directory has lost its disk or its content, or has older data.
 //   - A file system that the kernel mounts after its task has stopped waiting is unmounted at once. Until then the
 //     volume is neither deleted nor given to a task.
 //   - Containers can write to the data at any time. So the package accesses it only through
@@ -33,6 +35,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +45,8 @@ import (
 	"github.com/skep-project/skep/internal/keylock"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/internal/wait"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // The names in the directory of a volume.
@@ -55,10 +60,19 @@ const (
 type Manager struct {
 	dir     string
 	locks   keylock.Locks // by name of the volume
-	changed chan struct{} // capacity 1: the pinned volumes have changed
+	changed chan struct{} // capacity 1: the named volumes have changed
 	lost    sync.Map      // the names of the pinned volumes that were refused because their data is missing
 	sizes   sizes
 	late    lateMounts
+	// generations is not nil.
+	generations *generations
+
+	deletions deletions
+	misplaced atomic.Pointer[[]*modelv1.MisplacedData]
+	// These have capacity 1. The first two wake the loops of Run, and news is FindingsChanged.
+	ended, suspectsChanged, news chan struct{}
+	// freeSpace is the function with that name, except in tests.
+	freeSpace func(dir string) (exec.DiskSize, error)
 	// kernelMount is [unix.Mount], except in tests.
 	kernelMount func(source, target, kind string, flags uintptr, data string) error
 }
@@ -69,8 +83,10 @@ var _ exec.Volumes = (*Manager)(nil)
 // first volume.
 func New(dir string) *Manager {
 	return &Manager{
-		dir: dir, changed: make(chan struct{}, 1), kernelMount: unix.Mount,
-		sizes: sizes{measure: diskUsage, last: make(map[string]measured)},
+		dir: dir, changed: make(chan struct{}, 1), kernelMount: unix.Mount, freeSpace: freeSpace, generations: newGenerations(),
+		ended: make(chan struct{}, 1), suspectsChanged: make(chan struct{}, 1), news: make(chan struct{}, 1),
+		deletions: deletions{dir: dir, file: make(chan struct{}, 1)},
+		sizes:     sizes{measure: diskUsage, last: make(map[string]measured)},
 	}
 }
 
@@ -106,6 +122,9 @@ func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string
 	if err != nil {
 		return "", fmt.Errorf("volume %s: %w", name, err)
 	}
+	if len(v.Beside) > 0 {
+		wait.Notify(m.suspectsChanged)
+	}
 	return m.path(name, dataDir), nil
 }
 
@@ -125,11 +144,19 @@ func (m *Manager) attach(ctx context.Context, task id.ID, name string, v exec.Vo
 	if err := m.mount(ctx, name, r.Options); err != nil { // the task must not keep the file system of a later one mounted
 		return errors.Join(err, os.WriteFile(m.path(name, tasksDir, task.String()), []byte(endedTask), 0o600))
 	}
-	if r.Unused {
+	isFirstReplica := isUnpinned(v) && isWritingReplica(v) && (r.HadReplica == nil || !*r.HadReplica)
+	if isFirstReplica {
+		r.HadReplica = new(true)
+	}
+	if r.Unused || isFirstReplica {
 		r.Unused = false
+		defer wait.Notify(m.changed)
 		if err := m.write(name, r); err != nil {
 			return err
 		}
+	}
+	if r.guardsData() {
+		m.markUse(name)
 	}
 	return m.storeState(name)
 }
@@ -142,7 +169,10 @@ func (m *Manager) open(name string, v exec.Volume) (record, error) {
 	case errors.Is(err, fs.ErrNotExist) && (v.MustExist || v.Pin != nil && v.Pin.Used):
 		return r, m.missing(name, m.path(name, recordFile)+" does not exist")
 	case errors.Is(err, fs.ErrNotExist):
-		r = record{CreatedAt: time.Now().UTC(), Anonymous: v.Name == "", Labels: v.Labels, Options: v.Options, Unused: v.Options["device"] != ""}
+		r = record{CreatedAt: time.Now().UTC(), Anonymous: v.Name == "", Owner: ownerOf(v), Labels: v.Labels, Options: v.Options, Unused: v.Options["device"] != ""}
+		if isUnpinned(v) {
+			r.HadReplica = new(isWritingReplica(v))
+		}
 		if v.Pin != nil {
 			return r, m.pin(name, &r, v.Pin.ID)
 		}
@@ -158,6 +188,10 @@ func (m *Manager) open(name string, v exec.Volume) (record, error) {
 	}
 	if v.Pin != nil {
 		return r, m.checkPin(name, &r, *v.Pin)
+	}
+	if r.isKept() && v.Name != "" { // it must not expire under a service
+		r.keepForGood()
+		return r, m.write(name, r)
 	}
 	return r, nil
 }
@@ -175,23 +209,36 @@ func (m *Manager) forEach(ctx context.Context, task id.ID, f func(ctx context.Co
 	}
 	var errs []error
 	for _, name := range names {
-		if _, err := os.Lstat(m.path(name, tasksDir, task.String())); errors.Is(err, fs.ErrNotExist) {
+		if !m.mayUse(task, name) {
 			continue
 		}
-		if err := f(ctx, name, task); err != nil {
+		if err := f(ctx, name, task); err != nil && (!errors.Is(err, fs.ErrNotExist) || m.mayUse(task, name)) { // Run can have renamed it
 			errs = append(errs, fmt.Errorf("volume %s: %w", name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
+// mayUse reports whether the file of a task in a volume may exist.
+func (m *Manager) mayUse(task id.ID, name string) bool {
+	_, err := os.Lstat(m.path(name, tasksDir, task.String()))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
 // release ends the use of a volume by a task. After the last task it unmounts the volume, or deletes
-// it if it is anonymous. The file of the task is removed last, so that the next call repeats an
+// it if it is anonymous and has nothing to keep. The file of the task is removed last, so that the next call repeats an
 // interrupted one.
 func (m *Manager) release(ctx context.Context, name string, task id.ID) error {
-	if r, err := m.read(name); err == nil && r.ID != "" && len(r.Options) == 0 {
+	r, err := m.read(name)
+	if err == nil && r.ID != "" && len(r.Options) == 0 {
 		_ = m.recordEnd(ctx, name, task) // for a container without a known end; a full disk must not keep the task
 		return m.removeUser(name, task)  // without the lock, which a move to another node can have for hours
+	}
+	if err == nil && r.isKeepable() {
+		defer m.notifyEnded()
+		if !m.isBare(name) { // Run decides, and can have the lock for a long measurement
+			return m.removeUser(name, task)
+		}
 	}
 	leave, err := m.locks.Lock(ctx, name)
 	if err != nil {
@@ -226,6 +273,12 @@ func (m *Manager) releaseLast(name string) error {
 		return m.delete(name, r)
 	}
 	return m.unmount(name, r.Options)
+}
+
+// notifyEnded tells Run that the task of an anonymous volume has ended.
+func (m *Manager) notifyEnded() {
+	wait.Notify(m.ended)
+	wait.Notify(m.suspectsChanged)
 }
 
 // users returns the tasks that use a volume. Their containers exist, but may have ended.

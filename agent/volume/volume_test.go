@@ -37,7 +37,7 @@ func TestAVolumeOutlivesItsTasks(t *testing.T) {
 	}
 }
 
-func TestAnAnonymousVolumeEndsWithItsTask(t *testing.T) {
+func TestAnEmptyAnonymousVolumeEndsWithItsTask(t *testing.T) {
 	t.Parallel()
 	m, task, other := New(t.TempDir()), id.New(), id.New()
 	attach := func(task id.ID, target string) string {
@@ -92,7 +92,7 @@ func TestDriverOptions(t *testing.T) {
 		{"", map[string]string{"device": "/srv"}, "device also needs the option type"},
 		{"", map[string]string{"type": "none", "o": "bind"}, "type also needs the option device"},
 		{"", map[string]string{"size": "1g"}, "option size is not supported: mount a file system of that size with the options type and device"},
-		{"", map[string]string{"sync": "1"}, `option "sync" is not supported: want type, device, o or pin`},
+		{"", map[string]string{"sync": "1"}, `option "sync" is not supported: want type, device, o, pin or sharing`},
 	} {
 		err := volumespec.ValidateDriver(tt.driver, tt.options)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {

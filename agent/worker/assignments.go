@@ -130,6 +130,7 @@ func (w *Worker) Apply(ctx context.Context, a *dispatchv1.Assignments, lease tim
 		c.batch = w.journal.queue(writes...)
 		w.commit(c.batch)
 	}
+	w.passGenerations(a)
 	w.applyChange(ctx, c)
 	return nil
 }
@@ -297,6 +298,7 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 	w.mu.Lock()
 	isNew := w.history != c.history
 	w.history, w.index = c.history, c.index
+	w.hasCompleteSet = w.hasCompleteSet || c.complete
 	if c.historyChanged {
 		w.hold, w.applied, w.unwritten, w.leftovers = c.hold, 0, nil, true
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // continuing is the controller of a task that may become one that only continues its container, because the managers
@@ -52,5 +53,9 @@ func (w *Worker) onlyContinues(t id.ID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a := w.tasks[t]
-	return a != nil && a.assignment.GetOnlyContinue()
+	if a == nil {
+		return false
+	}
+	// A runner cannot hold a task that has reached STARTING.
+	return a.assignment.GetOnlyContinue() || w.awaitsGenerations(a) && a.status.GetState() == taskstate.Starting
 }

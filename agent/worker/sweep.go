@@ -10,19 +10,16 @@ import (
 	"github.com/skep-project/skep/agent/task"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 const (
 	// sweepPause is the least time between two lists of the containers.
 	sweepPause = 200 * time.Millisecond
-	// pausePerList is the least pause as a multiple of the time that the last list took, up to maxSweepRetry. A list queries
+	// pausePerList is the least pause as a multiple of the time that the last list took, up to sweepBackoff.Max. A list queries
 	// the process of each container, and each removal wakes the sweep. Without the pause, the lists of a node with
 	// hundreds of containers take CPU time away from the removals.
 	pausePerList = 9
-	// sweepRetry is the pause after the runtime did not answer. It doubles with each
-	// failure up to maxSweepRetry. Long pauses do no harm, because the runners also query
-	// the runtime.
-	sweepRetry, maxSweepRetry = time.Second, 8 * time.Second
 	// journalRetry is the pause between attempts to write a journal that cannot be
 	// written.
 	journalRetry = 5 * time.Second
@@ -32,23 +29,27 @@ const (
 	maxCleanups = 16
 )
 
+// sweepBackoff has the pauses after the runtime did not answer. Long pauses do no harm,
+// because the runners also query the runtime.
+var sweepBackoff = wait.Backoff{First: time.Second, Max: 8 * time.Second}
+
 // sweepLoop compares the containers with the assigned set: when it is woken, and once
 // each relist period to cover missed events.
 func (w *Worker) sweepLoop(ctx context.Context) {
 	var acts sync.WaitGroup
 	defer acts.Wait()
 	slots := make(chan struct{}, maxCleanups)
-	pause := sweepRetry
+	pause := sweepBackoff.First
 	for {
 		began, least := time.Now(), sweepPause
 		again, err := w.sweepOnce(ctx, &acts, slots)
 		if err == nil {
-			pause, least = sweepRetry, min(max(sweepPause, pausePerList*time.Since(began)), maxSweepRetry)
+			pause, least = sweepBackoff.First, min(max(sweepPause, pausePerList*time.Since(began)), sweepBackoff.Max)
 		} else {
-			if pause == sweepRetry && ctx.Err() == nil { // logged once until the runtime answers again
+			if pause == sweepBackoff.First && ctx.Err() == nil { // logged once until the runtime answers again
 				w.cfg.Log.LogAttrs(ctx, exec.LogLevel(err), "listing the containers failed, will retry", slog.Any("err", err))
 			}
-			again, pause = min(w.cfg.Relist, pause), min(maxSweepRetry, 2*pause)
+			again, pause = min(w.cfg.Relist, pause), sweepBackoff.Next(pause)
 		}
 		if w.commit(w.journal.queue()); w.journal.Failure() != nil { // journalChanged logs it
 			again = min(again, journalRetry)
@@ -171,7 +172,7 @@ func (w *Worker) cleanUp(ctx context.Context, slots chan struct{}, d cleanup) {
 	if err != nil && ctx.Err() == nil {
 		w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "stopping or removing an unneeded container failed, will retry",
 			slog.String("container", d.ID), slog.String("task", d.Task.String()), slog.Any("err", err))
-		time.AfterFunc(maxSweepRetry, func() { notify(w.sweep) }) // the disk may have room again before the next list
+		time.AfterFunc(sweepBackoff.Max, func() { notify(w.sweep) }) // the disk may have room again before the next list
 	}
 }
 

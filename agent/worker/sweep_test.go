@@ -41,7 +41,7 @@ func TestSlowListsLeaveTimeForRemovals(t *testing.T) {
 		}{
 			{0, 300},                     // sweepPause
 			{500 * time.Millisecond, 12}, // a tenth of the time
-			{2 * time.Second, 6},         // maxSweepRetry
+			{2 * time.Second, 6},         // sweepBackoff.Max
 		} {
 			f.listed.takes.Store(int64(tt.takes))
 			before := f.listed.lists.Load()

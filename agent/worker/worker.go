@@ -72,6 +72,9 @@ type Config struct {
 	// OnHistory is called after the first assignments of another history have been applied. It must not
 	// block. May be nil.
 	OnHistory func()
+	// OnGenerations receives the pinned volumes in a message of the managers, before its tasks start. complete is true if the
+	// managers know the generation of no other volume. It must not block. May be nil.
+	OnGenerations func(volumes []*dispatchv1.AssignedVolume, complete bool)
 	// Relist is the period in which the worker compares the containers with the assigned
 	// tasks. Zero means 30s.
 	Relist time.Duration
@@ -122,6 +125,8 @@ type Worker struct {
 	events       eventLog
 	runtimeFault cause // see SetRuntimeFault
 	runtimeClock clock
+	// hasCompleteSet is true if this worker has applied a complete set of the managers.
+	hasCompleteSet bool
 }
 
 // assigned is one task of the set.
@@ -307,7 +312,7 @@ func (w *Worker) sync(ctx context.Context, all *sync.WaitGroup) {
 	w.cfg.ClusterVolumes.SetTasks(w.csiTasks())
 	failed := w.journal.Failure() != nil
 	for t, a := range w.tasks {
-		hold := failed || a.batch.pending() || w.leftovers && a.isExclusive()
+		hold := failed || a.batch.pending() || w.leftovers && a.isExclusive() || w.awaitsGenerations(a)
 		switch r := w.runners[t]; {
 		case r != nil:
 			r.runner.SetDesired(a.assignment.GetDesired())

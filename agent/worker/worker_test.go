@@ -56,7 +56,7 @@ func TestAContainerIsRemovedSoonAfterTheDiskHasRoomAgain(t *testing.T) {
 		waitForSweep()
 		f.wantContainers("on a full disk", a)
 		f.diskFull.Store(false)
-		time.Sleep(maxSweepRetry)
+		time.Sleep(sweepBackoff.Max)
 		waitForSweep()
 		f.wantContainers("with room again")
 	})

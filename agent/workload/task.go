@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
@@ -100,7 +101,7 @@ func (a *attempts) try(ctx context.Context, log *slog.Logger, what string, step 
 	if a.fault == "" && ctx.Err() == nil {
 		log.LogAttrs(ctx, slog.LevelWarn, "a step for the certificate of a task failed, retrying", slog.String("step", what), slog.Any("err", err))
 	}
-	a.fault, a.pause = fmt.Sprintf("%s failed: %v", what, err), min(max(2*a.pause, time.Second), maxPause)
+	a.fault, a.pause = fmt.Sprintf("%s failed: %v", what, err), wait.Backoff{First: time.Second, Max: maxPause}.Next(a.pause)
 	a.next = time.Now().Add(a.pause)
 }
 

@@ -305,11 +305,8 @@ func ClockDifference(ctx context.Context, cc grpc.ClientConnInterface) (ahead ti
 	ctx, stop := context.WithTimeout(ctx, dialTimeout)
 	defer stop()
 	resp, err := raftv1.NewRaftClient(cc).Ping(ctx, &raftv1.PingRequest{})
-	switch {
-	case err != nil:
+	if err != nil {
 		return 0, err
-	case resp.GetClock() == 0:
-		return 0, rpc.Errorf(errdefs.ErrNotImplemented, "the manager does not report its clock")
 	}
 	return time.Since(time.Unix(0, resp.GetClock())), nil
 }

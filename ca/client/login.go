@@ -101,8 +101,6 @@ func (l *Login) callAt(ctx context.Context, manager string, do loginCall) (verif
 	switch {
 	case !connected:
 		return false, err
-	case errdefs.IsNotImplemented(err):
-		return false, errors.New("it runs an older version, which has no logins")
 	case err != nil: // without its kind and its hint, which anyone can have chosen
 		return false, dialError{errors.New(rpc.OneLine(err.Error(), maxForeignText))}
 	}

@@ -177,9 +177,9 @@ func (r *Renewer) wait(ctx context.Context, cred *ca.Credential) bool {
 // renew retries until it succeeds and returns true. It returns false when ctx ends.
 func (r *Renewer) renew(ctx context.Context) bool {
 	cred := r.cfg.Holder.Get()
-	last := min(maxRetry, ca.RenewPause(cred.IssuedAt, cred.Identity.NotAfter))
+	backoff := wait.Backoff{First: firstRetry, Max: min(maxRetry, ca.RenewPause(cred.IssuedAt, cred.Identity.NotAfter))}
 	var logged time.Time
-	for delay := firstRetry; ; delay = min(2*delay, last) {
+	for delay := backoff.First; ; delay = backoff.Next(delay) {
 		err := r.tryRenew(ctx)
 		if err == nil {
 			return true
@@ -191,7 +191,7 @@ func (r *Renewer) renew(ctx context.Context) bool {
 		expired := time.Now().After(cred.Identity.NotAfter) // without a valid certificate the node cannot work
 		switch {
 		case waits:
-			delay = min(pendingPause, last)
+			delay = min(pendingPause, backoff.Max)
 		case expired && errdefs.IsUnavailable(err):
 			delay = min(delay, leaderRetry)
 		case expired:

@@ -26,11 +26,10 @@ const (
 	signTimeout = 10 * time.Second
 	// maxCalls limits the concurrent calls. More calls wait until their context ends.
 	maxCalls = 8
-	// After a failure, a server is not called for this time, which doubles with each
-	// failure.
-	firstPause = time.Second
-	maxPause   = 15 * time.Second
 )
+
+// backoff has the times for which a server is not called after failures.
+var backoff = wait.Backoff{First: time.Second, Max: 15 * time.Second}
 
 // Config configures a Client.
 type Config struct {
@@ -214,8 +213,8 @@ func (c *Client) recordResult(url string, signing bool, err error) {
 	default:
 		s.signedWrong = signing && !errors.As(err, new(connectionError))
 		s.health.Err, s.health.Failed = err.Error(), time.Now()
-		s.pausedUntil = time.Now().Add(min(firstPause<<min(s.failures, 10), maxPause))
 		s.failures++
+		s.pausedUntil = time.Now().Add(backoff.After(s.failures))
 	}
 	if first || (was == "") != (s.health.Err == "") {
 		wait.Notify(c.changed)

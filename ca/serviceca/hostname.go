@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -18,7 +17,6 @@ import (
 // A Swarm is the state that decides who gets a name. The snapshots of package manager/store implement it.
 type Swarm interface {
 	Cluster() *modelv1.Cluster
-	FeatureLevel() uint32
 	IdentityName(svc *modelv1.Service) string
 	TeamOf(name string) *modelv1.Team
 	WithheldNames(service id.ID) *modelv1.WithheldNames
@@ -107,8 +105,6 @@ func (n *Namer) check(name string) error {
 		return errors.New("the former team of the service was not allowed this host name; to use it, remove it and add it again in a second update")
 	case !strings.EqualFold(name, n.serviceName) && n.swarm.HasServiceNamed(name):
 		return fmt.Errorf("another service has the name %s", name)
-	case n.swarm.FeatureLevel() < featurelevel.Sixth: // an older manager would drop the name at the next renewal
-		return fmt.Errorf("host names in certificates need feature level %d; raise the level with: ctl swarm update --feature-level latest", featurelevel.Sixth)
 	}
 	return nil
 }

@@ -1,11 +1,9 @@
 package serviceca
 
 import (
-	"cmp"
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/teamspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -13,7 +11,6 @@ import (
 
 // fakeSwarm has the teams shop and bank, and the services cache2 and shop-cache2.
 type fakeSwarm struct {
-	level    uint32
 	withheld *modelv1.WithheldNames
 }
 
@@ -22,7 +19,6 @@ var fakeTeams = []*modelv1.Team{
 }
 
 func (fakeSwarm) Cluster() *modelv1.Cluster                    { return cluster }
-func (s fakeSwarm) FeatureLevel() uint32                       { return cmp.Or(s.level, featurelevel.Sixth) }
 func (fakeSwarm) IdentityName(svc *modelv1.Service) string     { return svc.GetSpec().GetName() }
 func (s fakeSwarm) WithheldNames(id.ID) *modelv1.WithheldNames { return s.withheld }
 func (fakeSwarm) HasServiceNamed(name string) bool             { return name == "cache2" || name == "shop-cache2" }
@@ -73,7 +69,6 @@ func TestATaskGetsItsHostNameOnlyIfNobodyElseOwnsTheName(t *testing.T) {
 		{service: "shop_db", hostname: "shop-db.example.com", refusal: "without a dot"},
 		{service: "shop_db", hostname: "shop-cache" + slot, refusal: "another service"},
 		{swarm: fakeSwarm{withheld: &modelv1.WithheldNames{Hostnames: []string{"db{{.task.slot}}"}}}, service: "pg", hostname: "db" + slot, refusal: "former team"},
-		{swarm: fakeSwarm{level: featurelevel.Fifth}, service: "pg", hostname: "db" + slot, refusal: "feature level 6"},
 	} {
 		template := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Hostname: c.hostname}}
 		if c.alias != "" {

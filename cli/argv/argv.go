@@ -3,8 +3,7 @@
 // urfave/cli v2 expects flags before arguments and silently treats later flags as
 // arguments. Docker's users write them in any order. This package therefore moves the
 // flags of each command to the front, as --name=value, followed by "--" and the
-// arguments. It returns an error for unknown commands and flags, and replaces the former
-// names of flags.
+// arguments. It returns an error for unknown commands and flags.
 //
 // It knows the syntax of the command line, not the meaning of commands.
 //
@@ -119,7 +118,6 @@ func (p *parser) parseWord(token string) error {
 			p.path = append(p.path, c.Name)
 			p.subcommands = c.Subcommands
 			p.level = newFlags(c.Flags)
-			p.level.addFormer(strings.Join(p.path, " "))
 			p.current = c
 			if len(c.Subcommands) == 0 {
 				p.leaf, p.flagsEnded = c, c.SkipFlagParsing // without flag parsing all further words are arguments

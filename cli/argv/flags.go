@@ -16,9 +16,6 @@ type flagInfo struct {
 	takesValue bool
 	hidden     bool
 	flag       cli.Flag
-	// value is the value of a flag that is written without one, but whose present name takes
-	// one. Otherwise it is empty.
-	value string
 }
 
 // flags maps all names of one command's flags to their forms.
@@ -123,13 +120,7 @@ func (p *parser) addFlag(token, name, value string, given bool) error {
 		if err != nil {
 			return p.usageError("flag %s: %q is neither true nor false", token, value)
 		}
-		if f.value != "" && !on {
-			return nil
-		}
 		out += "=" + strconv.FormatBool(on)
-	}
-	if f.value != "" {
-		out = "--" + f.name + "=" + f.value
 	}
 	if root {
 		p.rootFlags = append(p.rootFlags, out)

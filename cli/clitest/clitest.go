@@ -25,6 +25,7 @@ import (
 
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -317,7 +318,7 @@ func ThreeManagers() *Swarm {
 			Id:   ID(name),
 			Spec: &modelv1.NodeSpec{Role: modelv1.Role_ROLE_MANAGER, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
 			Role: modelv1.Role_ROLE_MANAGER, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED,
-			Description: &modelv1.NodeDescription{Hostname: name, Os: "linux", Architecture: "x86_64", Version: "v0.1.0",
+			Description: &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor, Hostname: name, Os: "linux", Architecture: "x86_64", Version: "v0.1.0",
 				Runtime: "containerd 2.3.7, runc 1.5.2", Address: fmt.Sprintf("192.0.2.%d", i+1),
 				Resources: &modelv1.Resources{NanoCpus: 4e9, MemoryBytes: 8271986688}},
 			Status:  &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
@@ -333,7 +334,8 @@ func ThreeManagers() *Swarm {
 		}
 		s.Nodes = append(s.Nodes, n)
 	}
-	s.Cluster = &controlv1.GetClusterResponse{Nodes: 4, Managers: 3, Cluster: &modelv1.Cluster{Id: ID("cluster"), Spec: &modelv1.ClusterSpec{}},
+	s.Cluster = &controlv1.GetClusterResponse{Nodes: 4, Managers: 3, Cluster: &modelv1.Cluster{Id: ID("cluster"), Spec: &modelv1.ClusterSpec{}, FeatureLevel: featurelevel.Floor},
+		FeatureLevel:     &controlv1.FeatureLevelStatus{Level: featurelevel.Floor, Available: featurelevel.Floor, Newest: featurelevel.Floor},
 		ManagerAddresses: []string{"192.0.2.1:2377", "192.0.2.2:2377", "192.0.2.3:2377"}}
 	s.Daemon = &localv1.InfoResponse{State: localv1.State_STATE_ACTIVE, Node: ID("dev01"), Cluster: ID("cluster"),
 		Role: modelv1.Role_ROLE_MANAGER, Hostname: "dev01", Address: "192.0.2.1", Version: "v0.1.0",

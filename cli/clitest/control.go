@@ -248,3 +248,8 @@ func (s *Swarm) CheckSwarm(context.Context, *controlv1.CheckSwarmRequest) (*cont
 	defer s.mu.Unlock()
 	return &controlv1.CheckSwarmResponse{Checks: []*controlv1.SwarmCheck{{Name: "join-tokens"}}}, s.recordCall("CheckSwarm")
 }
+
+// ListTeams implements the Control service. The swarm has no teams.
+func (s *Swarm) ListTeams(context.Context, *controlv1.ListTeamsRequest) (*controlv1.ListTeamsResponse, error) {
+	return &controlv1.ListTeamsResponse{}, nil
+}

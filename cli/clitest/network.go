@@ -15,10 +15,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// AddNetworks raises the swarm to feature level 2 and adds the networks front, which the
-// service ping uses, and back.
+// AddNetworks adds the networks front, which the service ping uses, and back.
 func (s *Swarm) AddNetworks() *Swarm {
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2, Available: 2, Newest: 2}
 	s.addNetwork(&modelv1.NetworkSpec{Name: "front", Labels: map[string]string{"tier": "web"}}, "10.0.1.0/24")
 	s.addNetwork(&modelv1.NetworkSpec{Name: "back", Internal: true, Subnets: []string{"172.16.0.0/16"}}, "172.16.0.0/16")
 	for _, v := range s.Services {

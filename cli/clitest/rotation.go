@@ -126,3 +126,17 @@ func (s *Swarm) UpdateConfig(_ context.Context, q *controlv1.UpdateConfigRequest
 	x, err := s.updateFile("UpdateConfig", modelv1.FileKind_FILE_KIND_CONFIG, q.GetRef(), q.GetVersion(), q.GetSpec(), nil)
 	return &controlv1.UpdateConfigResponse{Id: x}, err
 }
+
+// CompareFile implements the Control service. It knows only the version that has the name.
+func (s *Swarm) CompareFile(_ context.Context, q *controlv1.CompareFileRequest) (*controlv1.CompareFileResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.recordCall("CompareFile"); err != nil {
+		return nil, err
+	}
+	f, err := s.findFile(q.GetKind(), q.GetRef())
+	if err != nil || !bytes.Equal(f.GetData(), q.GetData()) {
+		return &controlv1.CompareFileResponse{}, err
+	}
+	return &controlv1.CompareFileResponse{Version: f.GetId()}, nil
+}

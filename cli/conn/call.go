@@ -171,7 +171,7 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 		return err
 	}
 	defer func() { c.unsure = false }()
-	persists, began, pause, refused := kind.change || kind.prepares, time.Now(), firstPause, 0
+	persists, began, pause, refused := kind.change || kind.prepares, time.Now(), backoff.First, 0
 	for tries := 1; ; tries++ {
 		stop := c.watchSilence(ctx, kind.patience)
 		err := call(controlv1.NewControlClient(c.cc))
@@ -197,7 +197,7 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 			if !persists && (len(c.hosts) == 1 || time.Since(began) >= electionTime) || !sleep(ctx, pause) {
 				return c.withUnknownOutcome(err)
 			}
-			pause = min(2*pause, lastPause)
+			pause = backoff.Next(pause)
 		}
 		if serr := c.switchHost(ctx, err); serr != nil && (!persists || result == noQuorum && !c.unsure) {
 			return serr

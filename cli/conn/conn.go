@@ -19,13 +19,13 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/wait"
 )
 
-const (
-	firstPause    = 50 * time.Millisecond
-	lastPause     = time.Second
-	socketTimeout = 3 * time.Second
-)
+const socketTimeout = 3 * time.Second
+
+// backoff has the pauses after each host has had its turn at a call.
+var backoff = wait.Backoff{First: 50 * time.Millisecond, Max: time.Second}
 
 // A Conn calls a daemon or a manager. It is not safe for concurrent use.
 type Conn struct {
@@ -42,7 +42,6 @@ type Conn struct {
 	warnedStale bool     // the warning about stale answers was printed
 	sawRotation bool     // followRotation has nothing more to do
 	level       uint32   // feature level of the swarm at the last answer; 0 before the first
-	flags       []string // names of the flags that the user has given
 	waiting     string
 	hint        string
 }

@@ -1,15 +1,12 @@
 package conn
 
 import (
-	"context"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // DeadlineFlag returns the flag --deadline of commands that make tasks leave a node.
@@ -28,12 +25,4 @@ func Deadline(c *cli.Context) (time.Duration, error) {
 		d = min(d, c.Duration("timeout"))
 	}
 	return d, nil
-}
-
-// NeedDeadline returns an error if --deadline asks for time that the swarm cannot give, because it stops all tasks at once.
-func NeedDeadline(ctx context.Context, c *cli.Context, api *Conn) error {
-	if d, err := Deadline(c); err != nil || d == 0 || !c.IsSet("deadline") {
-		return err
-	}
-	return NeedFeatureLevel(ctx, api, "--deadline", featurelevel.OfField(&controlv1.UpdateNodeRequest{}, "deadline").Level)
 }

@@ -163,7 +163,6 @@ func open(s *iostreams.Streams, c *cli.Context) (*Conn, time.Duration, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	api.flags = c.LocalFlagNames()
 	return api, limit, nil
 }
 

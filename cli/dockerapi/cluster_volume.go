@@ -22,18 +22,13 @@ func (s *Server) hasClusterVolumes(r *http.Request) bool {
 	return !s.ownVolumes && clientVersion(r) >= clusterVolumesMinor
 }
 
-// clusterVolumes returns none for managers of an older version.
 func (s *Server) clusterVolumes(r *http.Request) ([]*controlv1.ClusterVolumeView, error) {
 	if !s.hasClusterVolumes(r) {
 		return nil, nil
 	}
-	all, err := readPages(func(p *controlv1.Page) (*controlv1.ListClusterVolumesResponse, error) {
+	return readPages(func(p *controlv1.Page) (*controlv1.ListClusterVolumesResponse, error) {
 		return s.api.ListClusterVolumes(r.Context(), &controlv1.ListClusterVolumesRequest{Page: p})
 	}, (*controlv1.ListClusterVolumesResponse).GetVolumes)
-	if errdefs.IsNotImplemented(err) {
-		return nil, nil
-	}
-	return all, err
 }
 
 // clusterVolume returns the cluster volume in the path of a request, or nil if the name can only mean a local volume.
@@ -42,7 +37,7 @@ func (s *Server) clusterVolume(r *http.Request) (*controlv1.ClusterVolumeView, e
 		return nil, nil
 	}
 	resp, err := s.api.GetClusterVolume(r.Context(), &controlv1.GetClusterVolumeRequest{Ref: r.PathValue("name")})
-	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+	if errdefs.IsNotFound(err) {
 		return nil, nil
 	}
 	return resp.GetVolume(), err

@@ -6,13 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
 )
 
 func TestAClusterVolumeReturnsAsItWasCreatedAndGrows(t *testing.T) {
@@ -95,14 +93,4 @@ func TestAClusterVolumeShowsWhereItIsPublished(t *testing.T) {
 	if want := id.ID(clitest.ID("dev02")).String() + " published disk-data ctl volume detach data\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-}
-
-func TestManagersWithoutClusterVolumesServeTheOthers(t *testing.T) {
-	t.Parallel()
-	s, unknown := clitest.ThreeManagers(), []error{rpc.Errorf(errdefs.ErrNotImplemented, "unknown method")}
-	s.AddVolume(0, "data", 0)
-	s.Fail["ListClusterVolumes"], s.Fail["GetClusterVolume"] = unknown, unknown
-	c := newClient(t, s)
-	c.hasVolumes("", "data")
-	c.removesVolume("data")
 }

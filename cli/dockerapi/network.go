@@ -179,9 +179,6 @@ func (s *Server) createNetwork(r *http.Request) (response, error) {
 	if err := checkServed("network create", in, networkRequest(spec)); err != nil {
 		return response{}, err
 	}
-	if _, err := s.checkManagers(r.Context(), "network create"); err != nil {
-		return response{}, err
-	}
 	resp, err := s.api.CreateNetwork(r.Context(), &controlv1.CreateNetworkRequest{RequestId: requestID(), Spec: spec})
 	if errdefs.IsAlreadyExists(err) && phrase.IsNetworkExists(err.Error()) { // and not one of its subnets
 		err = rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network with name %s already exists", spec.GetName()), rpc.HintOf(err))

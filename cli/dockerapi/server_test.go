@@ -31,13 +31,9 @@ type client struct {
 	handler http.Handler
 }
 
-// newClient returns a client of a server with all permissions. Unless s has another feature level, all managers are of
-// this version. edits change the server's configuration.
+// newClient returns a client of a server with all permissions. edits change the server's configuration.
 func newClient(t *testing.T, s *clitest.Swarm, edits ...func(*dockerapi.Config)) client {
 	t.Helper()
-	if s.Cluster.FeatureLevel == nil {
-		s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 2, Available: 2, Newest: 2}
-	}
 	socket, stop, err := s.Listen()
 	if err != nil {
 		t.Fatal(err)
@@ -113,26 +109,6 @@ func TestRequestsThatAreNotServedSayWhy(t *testing.T) {
 	} {
 		c.refused(c.send("POST", path, "{}", nil), 501, want)
 	}
-}
-
-// TestNothingIsLostWhileAManagerIsOlder: a leader of the first version ignores fields that it does not know.
-func TestNothingIsLostWhileAManagerIsOlder(t *testing.T) {
-	t.Parallel()
-	s := clitest.ThreeManagers().AddPing()
-	s.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 1, Available: 1, Newest: 2}
-	c := newClient(t, s)
-	const older = "a manager runs an older version, which would ignore a part of the request\nhint: upgrade all managers first"
-	const service = `{"Name":"ping","TaskTemplate":{"ContainerSpec":{"Image":"alpine"}},"EndpointSpec":{"Ports":[{"TargetPort":80,"PublishedPort":8080}]}}`
-	c.refused(c.send("POST", "/services/create", service, nil), 400, "service create: "+older)
-	var ping swarm.Service
-	c.send("GET", "/services/ping", "", &ping)
-	c.refused(c.send("POST", "/services/ping/update?version="+ping.Version.String(), service, nil), 400, "service update: "+older)
-	c.refused(c.send("POST", "/networks/create", `{"Name":"front","Driver":"overlay"}`, nil), 400, "network create: "+older)
-	if w := c.send("POST", "/services/ping/update?rollback=previous&version="+ping.Version.String(), "", nil); strings.Contains(w.Body.String(), "older version") {
-		t.Errorf("a rollback, which has no settings: %d %s", w.Code, w.Body)
-	}
-	s.Edit(func(s *clitest.Swarm) { s.Cluster.FeatureLevel.Available = 2 }) // a new leader checks the level of each setting
-	c.send("POST", "/services/create", strings.Replace(service, "ping", "web", 1), new(swarm.ServiceCreateResponse))
 }
 
 func TestNodesAreListedWithFilters(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -75,11 +74,11 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	cluster, err := s.prepareService(r.Context(), "service create", want)
+	cluster, err := s.api.GetCluster(r.Context(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		return response{}, err
 	}
-	spelled, warnings := newSpelling(sent, cluster, nil).encode()
+	spelled, warnings := newSpelling(sent, cluster.GetCluster(), nil).encode()
 	resp, err := s.api.CreateService(r.Context(), &controlv1.CreateServiceRequest{
 		RequestId: requestID(), Spec: want.spec, Template: want.template, Networks: want.networks, RegistryAuth: auth, DockerSpelling: spelled,
 	})
@@ -88,25 +87,6 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	}
 	warnings = slices.Concat(resp.GetWarnings(), warnings)
 	return response{status: http.StatusCreated, body: swarm.ServiceCreateResponse{ID: idText(resp.GetId()), Warnings: warnings}}, nil
-}
-
-// prepareService does what checkManagers does, and removes the platforms from want while a manager does not know them.
-func (s *Server) prepareService(ctx context.Context, what string, want serviceSpec) (*modelv1.Cluster, error) {
-	resp, err := s.checkManagers(ctx, what)
-	if resp.GetFeatureLevel().GetAvailable() < featurelevel.Fourth { // an older leader would store them, and keep them for later images
-		clusterspec.SetPlatforms(want.template, nil)
-	}
-	return resp.GetCluster(), err
-}
-
-// checkManagers returns the cluster, or an error while a manager can run the first version, during an upgrade. As the leader,
-// it would silently ignore the settings that it does not know, such as networks and published ports.
-func (s *Server) checkManagers(ctx context.Context, what string) (*controlv1.GetClusterResponse, error) {
-	resp, err := s.api.GetCluster(ctx, &controlv1.GetClusterRequest{})
-	if err != nil || resp.GetFeatureLevel().GetAvailable() >= featurelevel.Second { // its managers know every setting that this package translates
-		return resp, err
-	}
-	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a manager runs an older version, which would ignore a part of the request", what), "upgrade all managers first")
 }
 
 // A serviceRequest is the body of a request that creates or updates a service.
@@ -184,11 +164,11 @@ func (s *Server) readUpdate(r *http.Request, req *controlv1.UpdateServiceRequest
 		return nil, err
 	}
 	keepReplicas(want.spec, sent.Mode, now.GetService().GetSpec())
-	cluster, err := s.prepareService(r.Context(), "service update", want)
+	cluster, err := s.api.GetCluster(r.Context(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		return nil, err
 	}
-	req.DockerSpelling, warnings = newSpelling(sent, cluster, now).encode()
+	req.DockerSpelling, warnings = newSpelling(sent, cluster.GetCluster(), now).encode()
 	return warnings, fillUpdate(req, now, want)
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -49,7 +48,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 func explainObject(ctx context.Context, c *cli.Context, api *conn.Conn, ref string) error {
 	resp, err := ask(ctx, api, ref)
 	if err != nil {
-		return objects.ExplainOldManager(err, `"explain"`)
+		return err
 	}
 	if ahead := resp.GetLogTimeAhead(); ahead != 0 {
 		resp.Findings = append(resp.Findings, logTime(ahead))

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/grpc"
 
@@ -106,9 +105,6 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
-		}
-		if errdefs.IsNotImplemented(err) {
-			err = iostreams.WithHint(err, "upgrade the managers and the node")
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("load images on %s: %w", n.name, err))

@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/textfile"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -166,14 +165,12 @@ func changeTrust(c *cli.Context, s *iostreams.Streams, req *controlv1.UpdateImag
 		api.Waiting("the swarm to change its rules for images")
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateImageTrust, req)
 		if err != nil {
-			return explainOldManager(err)
+			return err
 		}
 		s.Warnings(resp.GetWarnings())
 		return s.Println("%s", result)
 	})(c)
 }
-
-func explainOldManager(err error) error { return objects.ExplainOldManager(err, "rules for images") }
 
 func readTrust(ctx context.Context, api *conn.Conn) (*modelv1.ImageTrust, error) {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})

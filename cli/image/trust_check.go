@@ -96,7 +96,7 @@ func (v *verdicts) checkImages(ctx context.Context, c *cli.Context, api *conn.Co
 		api.Waiting("the registry of image %s", image)
 		resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.CheckImages, req)
 		if err != nil {
-			return explainOldManager(err)
+			return err
 		}
 		v.add("", resp.GetVerdicts())
 	}
@@ -134,5 +134,5 @@ func askRegistries(ctx context.Context, api *conn.Conn, s *controlv1.ServiceView
 	if errdefs.IsPermissionDenied(err) || errdefs.IsNotFound(err) {
 		return s.GetImages(), nil
 	}
-	return resp.GetVerdicts(), explainOldManager(err)
+	return resp.GetVerdicts(), err
 }

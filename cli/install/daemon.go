@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
@@ -67,9 +69,13 @@ func startDaemon(ctx context.Context, s *iostreams.Streams, program string) (*lo
 	}
 }
 
-// askDaemon returns the state of this host's daemon, whatever context the user has selected.
+// dialDaemon connects to this host's daemon, whatever context the user has selected.
+func dialDaemon() (*grpc.ClientConn, error) {
+	return rpc.DialUnix(filepath.Join(readDirs().run, "ctl.sock"))
+}
+
 func askDaemon(ctx context.Context) (*localv1.InfoResponse, error) {
-	cc, err := rpc.DialUnix(filepath.Join(readDirs().run, "ctl.sock"))
+	cc, err := dialDaemon()
 	if err != nil {
 		return nil, err
 	}

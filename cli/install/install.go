@@ -29,6 +29,7 @@ import (
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // Paths on the host. Package installdir has the others.
@@ -52,10 +53,11 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 		Usage: "install this program on this host, or upgrade to it, and start the daemon",
 		Description: "The program is copied to " + installdir.Usual.Program() + ", with a systemd unit, completion and manual pages. " +
 			"If " + string(installdir.Usual) + " is read-only, the program is " + installdir.Fallback.Program() + ". " +
-			"A daemon of another version is restarted, and its containers keep running. The command can be repeated.",
+			"A running daemon of another version is restarted, and its containers keep running. An upgrade leaves a stopped or disabled daemon as it is. The command can be repeated.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; it starts with the host"},
+			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; unless it is disabled, it starts with the host"},
 			&cli.BoolFlag{Name: "previous", Usage: "go back to the version before the last upgrade"},
+			&cli.BoolFlag{Name: "force", Usage: "upgrade a manager although its swarm or one of the nodes is older than the previous release"},
 			&cli.BoolFlag{Name: goingBackFlag, Hidden: true},
 		},
 		Action: func(c *cli.Context) error {
@@ -65,7 +67,7 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 			if c.Bool("previous") {
 				return goBack(c.Context, s, c.Bool("no-start"))
 			}
-			return install(c.Context, s, app(), options{noStart: c.Bool("no-start"), goingBack: c.Bool(goingBackFlag)})
+			return install(c.Context, s, app(), options{noStart: c.Bool("no-start"), goingBack: c.Bool(goingBackFlag), force: c.Bool("force")})
 		},
 	}
 }
@@ -73,7 +75,7 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 // goingBackFlag is the flag with which --previous runs the previous program. Every later version passes it.
 const goingBackFlag = "going-back"
 
-type options struct{ noStart, goingBack bool }
+type options struct{ noStart, goingBack, force bool }
 
 // checkHost returns an error if a command cannot change this host.
 func checkHost(c *cli.Context) error {
@@ -121,17 +123,29 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	if err := checkUnit(in, files[0]); err != nil {
 		return err
 	}
+	if !o.force && !o.goingBack {
+		if err := checkFloor(askSwarm(ctx)); err != nil {
+			return err
+		}
+	}
 	// Here, so that a full disk stops the installation before it changes anything, and the restart is short.
 	if _, err := bundle.Unpack(bundle.Self, bundle.Parents(readDirs().state)); errors.Is(err, bundle.ErrNone) {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), bundle.InstallHint)
 	} else if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
-	if err = forgetPackage(ctx); err == nil {
+	before, err := inspect(ctx, in, files[len(files)-1])
+	if err == nil {
+		err = forgetPackage(ctx)
+	}
+	if err == nil && !before.installed {
+		err = enableFirst(ctx, in, files)
+	}
+	if err == nil {
 		err = writeFiles(in, prefix, files, o)
 	}
 	if err == nil {
-		err = errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "reenable", unitName)) // replaces the link of a removed package
+		err = systemctl(ctx, "daemon-reload")
 	}
 	if err != nil {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), "remove the cause and repeat the command; a daemon that runs is not changed yet")
@@ -140,10 +154,23 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 		s.Info("the program is %s, because %s was read-only", prefix.Program(), installdir.Usual)
 	}
 	host.WarnOfProblems(ctx, s, host.ParseSettings(readSettings()))
-	if o.noStart {
+	before.enabled = systemctl(ctx, "is-enabled", unitName) == nil // only now, because the unit can have been missing
+	if !before.enabled {
+		s.Info("the daemon stays disabled; to let it start with the host: systemctl enable skep")
+	}
+	if o.noStart || !before.startsDaemon() {
 		return s.Println("Installed %s. To start its daemon: systemctl restart skep", version.Version)
 	}
 	return start(ctx, s, prefix, o)
+}
+
+// enableFirst enables the unit of a first installation, before the program is written. A repeated command would otherwise take an
+// interrupted installation for one that the operator has disabled.
+func enableFirst(ctx context.Context, in installation, files []file) error {
+	if err := in.update(files[:len(files)-1]); err != nil {
+		return err
+	}
+	return errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "reenable", unitName)) // replaces the link of a removed package
 }
 
 // checkUnit returns an error if the next unit cannot replace that of the host. With other flags, the daemon may not find its node.
@@ -184,6 +211,8 @@ func start(ctx context.Context, s *iostreams.Streams, prefix installdir.Prefix, 
 		return s.Println(`Installed %s, and the daemon runs. Next: "ctl swarm init" or "ctl swarm join".`, version.Version)
 	case info.GetState() != localv1.State_STATE_ACTIVE:
 		s.Warn(`the node is locked or has no contact with a manager yet; see "ctl info" before you go on with another host`)
+	case info.GetRole() == modelv1.Role_ROLE_MANAGER && o.force && info.GetError() != "":
+		s.Warn(info.GetError())
 	}
 	return s.Println("Installed %s, and the daemon runs.", version.Version)
 }

@@ -69,7 +69,7 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) err
 	}
 	switch {
 	case err != nil:
-		return iostreams.WithHint(fmt.Errorf("uninstall: %w", err), `remove the cause and repeat the command; "ctl install" starts the node again`)
+		return iostreams.WithHint(fmt.Errorf("uninstall: %w", err), `remove the cause and repeat the command; "ctl install" and then "systemctl enable --now skep" start the node again`)
 	case purge:
 		return s.Println(`Uninstalled, and the node is deleted. A swarm lists it until "ctl node rm".`)
 	}

@@ -97,7 +97,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 		Pretty: func(resp *controlv1.GetIssuerResponse) *formatter.Details { return pretty(resp, s.Now()) },
 		Get: func(ctx context.Context, api *conn.Conn, ref string) (*controlv1.GetIssuerResponse, error) {
 			resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetIssuer, &controlv1.GetIssuerRequest{Ref: ref})
-			return resp, explainOldManager(err)
+			return resp, err
 		},
 	}.Command(s)
 }

@@ -25,15 +25,13 @@ func Command(s *iostreams.Streams) *cli.Command {
 
 const listHint = `"ctl issuer ls" lists them`
 
-func explainOldManager(err error) error { return objects.ExplainOldManager(err, "issuers") }
-
 func rm(s *iostreams.Streams) *cli.Command {
 	return objects.Remove{
 		Usage: "remove issuers with their rules, and end their logins at once", ArgsUsage: "ISSUER...", Before: objects.Required("issuer", listHint), Waiting: "issuer %s to be removed",
 		Confirm: func(_ context.Context, _ *conn.Conn, ref string) (string, error) { return ref, nil }, // the beginning of an id matches no issuer
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveIssuer, &controlv1.RemoveIssuerRequest{RequestId: conn.RequestID(), Ref: ref})
-			return explainOldManager(err)
+			return err
 		},
 	}.Command(s)
 }

@@ -40,7 +40,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			resp, err := conn.Read(ctx, api, controlv1.ControlClient.ListIssuers, &controlv1.ListIssuersRequest{})
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			address := conn.FormatLoginAddress(resp.GetAddress())
 			var rows []formatter.Row

@@ -40,12 +40,12 @@ func allow(s *iostreams.Streams) *cli.Command {
 			issuer := c.Args().First()
 			if c.IsSet("service") {
 				if issuer, rule.Claims["sub"], err = issuerAndSubject(ctx, api, c.String("service")); err != nil {
-					return explainOldManager(err)
+					return err
 				}
 			}
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.AddLoginRule, &controlv1.AddLoginRuleRequest{RequestId: conn.RequestID(), Ref: issuer, Rule: rule})
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			s.Warnings(resp.GetWarnings())
 			user.WarnOfMissingSecrets(ctx, c, api)
@@ -93,7 +93,7 @@ func disallow(s *iostreams.Streams) *cli.Command {
 			return conn.EachOnce(ctx, c.Args().Tail(), func(ctx context.Context, rule string) error {
 				req := &controlv1.RemoveLoginRuleRequest{RequestId: conn.RequestID(), Ref: c.Args().First(), Rule: rule}
 				if _, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveLoginRule, req); err != nil {
-					return explainOldManager(err)
+					return err
 				}
 				return s.Println("%s", rule)
 			})

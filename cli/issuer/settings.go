@@ -103,7 +103,7 @@ func add(s *iostreams.Streams) *cli.Command {
 			apply(spec)
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateIssuer, &controlv1.CreateIssuerRequest{RequestId: conn.RequestID(), Spec: spec})
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			if spec.GetClientId() == "" {
 				s.Info("issuer %s is for jobs, because it has no --client-id; their tokens need the audience %s", spec.GetName(), resp.GetIssuer().GetAudience())
@@ -129,7 +129,7 @@ func update(s *iostreams.Streams) *cli.Command {
 			}
 			for try := 1; ; try++ {
 				if err := change(ctx, api, c.Args().First(), apply); !conn.RetriesConflict(err, try) {
-					return explainOldManager(err)
+					return err
 				}
 			}
 		}),

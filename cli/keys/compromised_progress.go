@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -141,6 +140,7 @@ func (r *recovery) detached(v *controlv1.RootView) error {
 	}
 	r.api.Streams().Info("with autolock, the unlock key is replaced too: \"ctl swarm unlock-key\" shows the new one as soon as the root is being replaced")
 	r.api.Streams().Info("afterwards, replace the secrets of services with \"ctl secret rotate\": the node could read all that \"ctl secret ls\" lists")
+	r.api.Streams().Info("give each backup job of volumes new credentials, a new key and a new location with \"ctl volume backup create\"")
 	return nil
 }
 
@@ -207,38 +207,4 @@ func (r *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, lim
 		r.api.Streams().Warn(FormerKeyText(behind))
 	}
 	return AwaitSaved(ctx, r.api)
-}
-
-// showSecrets lists the secrets of services that the compromised managers could read, with the commands
-// that replace them, unless the output is JSON or quiet. limit is the timeout of the request.
-func (r *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
-	if r.order.json || r.order.quiet {
-		return nil
-	}
-	ctx, stop := context.WithTimeout(ctx, limit)
-	defer stop()
-	secrets, _, err := conn.ListSecrets(ctx, r.api, nil)
-	if errdefs.IsNotImplemented(err) || errdefs.IsFailedPrecondition(err) {
-		return nil // the swarm has no secrets yet, because of its version or feature level
-	}
-	if err != nil {
-		return fmt.Errorf("list the secrets that %s could read: %w", newCompromisedLine(v).nodeNames(), err)
-	}
-	// Later secrets are encrypted with keys that the managers did not have.
-	var ended int64
-	if v.GetCondemnation() == nil { // otherwise GetCondemned returns an earlier recovery
-		ended = v.GetCondemned().GetEndedAt()
-	}
-	secrets = slices.DeleteFunc(secrets, func(s *modelv1.File) bool { return ended != 0 && s.GetMeta().GetCreatedAt() > ended })
-	if len(secrets) == 0 {
-		return nil
-	}
-	slices.SortFunc(secrets, func(a, b *modelv1.File) int {
-		return formatter.CompareNatural(a.GetSpec().GetName(), b.GetSpec().GetName())
-	})
-	lines := []string{fmt.Sprintf("%s could read these secrets of services. Change the passwords and keys in them, then run:", newCompromisedLine(v).nodeNames())}
-	for _, s := range secrets {
-		lines = append(lines, fmt.Sprintf("    ctl secret rotate %s FILE", s.GetSpec().GetName()))
-	}
-	return r.api.Streams().Println("%s", strings.Join(lines, "\n"))
 }

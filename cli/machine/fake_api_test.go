@@ -238,12 +238,23 @@ func (w *world) ListVolumes(_ context.Context, q *controlv1.ListVolumesRequest, 
 	}
 	for name, pinnedElsewhere := range w.copies {
 		v := &modelv1.NodeVolume{Name: name}
-		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Volume: v})
+		view := &controlv1.VolumeView{Volume: v}
+		for _, s := range w.services {
+			if slices.ContainsFunc(s.GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool { return m.GetSource() == name }) {
+				v.Tasks, view.Services = [][]byte{{1}}, append(view.Services, s.GetService().GetSpec().GetName())
+			}
+		}
+		resp.Volumes = append(resp.Volumes, view)
 		if pinnedElsewhere && len(q.GetFilter().GetNodes()) == 0 {
 			resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Pinned: true, Volume: v})
 		}
 	}
 	return resp, nil
+}
+
+func (w *world) GetService(_ context.Context, q *controlv1.GetServiceRequest, _ ...option) (*controlv1.GetServiceResponse, error) {
+	i := slices.IndexFunc(w.services, func(s *controlv1.ServiceView) bool { return s.GetService().GetSpec().GetName() == q.GetRef() })
+	return &controlv1.GetServiceResponse{Service: w.services[i]}, nil
 }
 
 // addService adds a service that has its two tasks, one of them on a host.

@@ -159,6 +159,9 @@ func (h *host) removeSettings(ctx context.Context) error {
 	return err
 }
 
+// thenStart follows "ctl install", which leaves a stopped daemon stopped.
+const thenStart = " && systemctl start skep"
+
 // installScript installs the payload, or starts what is installed.
 func (h *host) installScript() string {
 	// The scripts of a package do not start a daemon, and a policy of the host can keep them from restarting one.
@@ -167,13 +170,13 @@ func (h *host) installScript() string {
 	case h.payload == nil && h.facts.packaged():
 		return start
 	case h.payload == nil:
-		return h.program() + " install"
+		return h.program() + " install" + thenStart
 	case h.payload.format == release.Deb:
 		return "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i " + h.staged() + " && " + start
 	case h.payload.format == release.RPM:
 		return "rpm -U --oldpackage --replacepkgs " + h.staged() + " && " + start
 	}
-	return h.staged() + " install"
+	return h.staged() + " install" + thenStart
 }
 
 // install installs the payload and waits until the daemon answers.
@@ -200,6 +203,9 @@ func (j *job) installOnFreeHost(ctx context.Context, h *host) error {
 	return h.facts.checkFree()
 }
 
+// purgePackage purges the Debian package. Without the variable, the package keeps the volumes.
+const purgePackage = "SKEP_PURGE_VOLUMES=yes dpkg --purge skep"
+
 // undoInstall removes Skep from a host that had none. It deletes data only if the host had none either.
 func (h *host) undoInstall(ctx context.Context) error {
 	if h.facts.format != "" {
@@ -212,7 +218,7 @@ func (h *host) undoInstall(ctx context.Context) error {
 	case format == release.Deb && h.facts.data:
 		script = "! dpkg-query -W skep || dpkg --remove skep"
 	case format == release.Deb:
-		script = "! dpkg-query -W skep || dpkg --purge skep"
+		script = "! dpkg-query -W skep || " + purgePackage
 	case h.facts.data:
 		script = fmt.Sprintf("if [ -e %s ]; then %s uninstall; fi", h.facts.prefix.List(), h.staged())
 	default:
@@ -230,7 +236,7 @@ func uninstallScript(format release.Format, program string, purge bool) (string,
 	case format == release.RPM:
 		return "rpm -e skep", nil
 	case format == release.Deb && purge:
-		return "dpkg --purge skep", nil
+		return purgePackage, nil
 	case format == release.Deb:
 		return "dpkg --remove skep", nil
 	case purge:

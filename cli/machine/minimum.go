@@ -13,7 +13,7 @@ import (
 )
 
 // previewMinimums asks which services would fall below their minimum of available tasks if the tasks of h had to stop within the
-// deadline. The answer is nil if no service has a minimum, as in all swarms with older managers.
+// deadline. The answer is nil if no service has a minimum.
 func (j *job) previewMinimums(ctx context.Context, h *host, deadline time.Duration) (*controlv1.PreviewNodeResponse, error) {
 	services, err := j.services(ctx)
 	if err != nil || !slices.ContainsFunc(services, func(v *controlv1.ServiceView) bool { return v.GetService().GetSpec().GetMinAvailable() > 0 }) {

@@ -14,7 +14,9 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -36,9 +38,6 @@ func rmCommand(s *iostreams.Streams) *cli.Command {
 			}
 			j.setDeadline(deadline, c.IsSet("timeout"))
 			if err := requireAdmin(c, s); err != nil {
-				return err
-			}
-			if err := conn.With(s, conn.NeedDeadline)(c); err != nil {
 				return err
 			}
 			return j.remove(c.Context, c.Args().Slice(), c.Bool("purge"))
@@ -116,6 +115,10 @@ func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
 	switch {
 	case len(here.pinned) > 0:
 		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(here.pinned, ", ")), `move them first: "ctl volume move"`)
+	case err != nil:
+		return err
+	}
+	switch err := j.checkReplicaData(ctx, h, here.users); {
 	case err != nil, !purge:
 		return err
 	case here.incomplete && h.facts.hasNode(): // a host that has left never answers
@@ -132,9 +135,27 @@ func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
 	return err
 }
 
+// checkReplicaData returns an error if one of the services has replicas that keep their data on the node. They would start empty elsewhere.
+func (j *job) checkReplicaData(ctx context.Context, h *host, services []string) error {
+	for _, name := range services {
+		resp, err := j.api.GetService(ctx, &controlv1.GetServiceRequest{Ref: name})
+		if err != nil && !errdefs.IsNotFound(err) {
+			return err
+		}
+		v := resp.GetService()
+		if !servicemode.HasNodeSlots(v.GetService().GetSpec()) && slices.ContainsFunc(v.GetTemplate().GetContainer().GetMounts(), volumespec.HoldsData) {
+			return iostreams.WithHint(fmt.Errorf("%s has the data of replicas of service %s", h.name, name),
+				`drain the node and scale the service down, which removes these replicas; or add the volume option pin=false if the volume is a cache`)
+		}
+	}
+	return nil
+}
+
 // A pinList has the names of the volumes that are pinned to some nodes, and of their other volumes.
 type pinList struct {
 	pinned, others []string
+	// users are the services whose tasks have the other volumes, unless those are anonymous or not on a disk of the node.
+	users []string
 	// incomplete is true if a node has not answered. Its other volumes are missing then.
 	incomplete bool
 }
@@ -150,11 +171,12 @@ func (j *job) listPins(ctx context.Context, filter *controlv1.Filter) (list pinL
 			} else {
 				list.others = append(list.others, v.GetVolume().GetName())
 			}
+			isLocal := !v.GetPinned() && !v.GetVolume().GetAnonymous() && volumespec.IsLocalType(v.GetVolume().GetOptions()["type"])
+			if isLocal && len(v.GetVolume().GetTasks()) > 0 {
+				list.users = append(list.users, v.GetServices()...)
+			}
 		}
 	})
-	if errdefs.IsNotImplemented(err) { // the managers are older than volumes
-		err = nil
-	}
 	return list, err
 }
 

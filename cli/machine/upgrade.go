@@ -239,7 +239,7 @@ const backArgs = " install --previous"
 func (u *upgrade) upgradeOne(ctx context.Context, h *host) error {
 	script := h.installScript()
 	if u.toKept() {
-		script = h.program() + backArgs
+		script = h.program() + backArgs + thenStart
 	}
 	install := step{name: "install", do: func(ctx context.Context) error {
 		_, err := h.change(ctx, script, nil)

@@ -277,6 +277,18 @@ func TestAVolumeThatMovesToANodeDuringItsDrainIsNotPurged(t *testing.T) {
 	})
 }
 
+func TestANodeWithTheDataOfAReplicaIsNotRemoved(t *testing.T) {
+	inWorld(t, "m1 w1 w2", func(w *world) {
+		mount := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "uploads"}
+		w.copies = map[string]bool{"uploads": false}
+		w.addService("web", "w2").Template = &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{mount}}}
+		wantError(t, w.remove(w.ctx, []string{"w1"}, false), "w1 has the data of replicas of service web")
+		w.wantEvents("")
+		mount.VolumeOptions = map[string]string{"pin": "false"}
+		w.must(w.remove(w.ctx, []string{"w1"}, false))
+	})
+}
+
 func TestTheCopyOfAPinnedVolumeIsNotPurged(t *testing.T) {
 	inWorld(t, "m1 w1 w2", func(w *world) {
 		w.copies = map[string]bool{"db": true, "unpinned": false}

@@ -100,8 +100,8 @@ func askNode(ctx context.Context, api *conn.Conn, from, to string) (*localv1.Che
 		return resp, err
 	}
 	found, remoteErr := conn.Read(ctx, api, controlv1.ControlClient.CheckNodeNetwork, &controlv1.CheckNodeNetworkRequest{From: from, To: to})
-	if rpc.RefusalOf(remoteErr).GetNotManager() != nil || errdefs.IsNotImplemented(remoteErr) && rpc.HintOf(remoteErr) == "" {
-		return nil, err // this host is a worker or has an older manager, but its daemon may know the node
+	if rpc.RefusalOf(remoteErr).GetNotManager() != nil {
+		return nil, err // this host is a worker, but its daemon may know the node
 	}
 	return found.GetNetwork(), remoteErr
 }

@@ -74,7 +74,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			api.Waiting("the swarm to accept the network")
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateNetwork, &controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: spec})
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			if spec.GetAttachable() {
 				s.Warn(fmt.Sprintf("--attachable has no effect, because all containers belong to services; "+

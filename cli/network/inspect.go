@@ -84,7 +84,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 func get(ctx context.Context, api *conn.Conn, ref string) (object, error) {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetNetwork, &controlv1.GetNetworkRequest{Ref: ref})
 	if err != nil {
-		return object{}, explainOldManager(err)
+		return object{}, err
 	}
 	filter := &controlv1.Filter{Networks: []string{formatter.ID(resp.GetNetwork().GetId())}}
 	services, err := conn.ListServices(ctx, api, filter)

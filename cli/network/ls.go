@@ -45,7 +45,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 			}
 			networks, err := conn.ListNetworks(ctx, api, filter)
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			// A network that is being removed has no name, so a script may create the next
 			// one.

@@ -40,10 +40,7 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Confirm: objects.ConfirmPrefix(objects.Network, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveNetwork, &controlv1.RemoveNetworkRequest{RequestId: conn.RequestID(), Ref: ref})
-			return explainOldManager(err)
+			return err
 		},
 	}.Command(s)
 }
-
-// explainOldManager explains the error of a manager whose version has no networks.
-func explainOldManager(err error) error { return objects.ExplainOldManager(err, "networks") }

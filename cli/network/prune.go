@@ -61,7 +61,7 @@ func prune(s *iostreams.Streams) *cli.Command {
 func unused(ctx context.Context, api *conn.Conn, selected filter.Prune) ([]*modelv1.Network, error) {
 	networks, err := conn.ListNetworks(ctx, api, &controlv1.Filter{})
 	if err != nil {
-		return nil, explainOldManager(err)
+		return nil, err
 	}
 	services, err := conn.ListServices(ctx, api, &controlv1.Filter{})
 	if err != nil {

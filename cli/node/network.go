@@ -9,12 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -61,13 +59,10 @@ func addNetworks(ctx context.Context, api *conn.Conn, nodes []inspected) {
 
 // networkOf returns the container network in a node's answer. The result is empty if the node has none.
 func networkOf(resp *controlv1.CheckNodeNetworkResponse, err error) network {
-	switch {
-	case err == nil:
-		return newNetwork(resp)
-	case errdefs.IsNotImplemented(err) && rpc.HintOf(err) == "": // a manager of this version adds a hint
-		return network{Error: "the manager runs an older version, which cannot ask nodes for it"}
+	if err != nil {
+		return network{Error: err.Error()}
 	}
-	return network{Error: err.Error()}
+	return newNetwork(resp)
 }
 
 func newNetwork(resp *controlv1.CheckNodeNetworkResponse) network {

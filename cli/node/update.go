@@ -45,9 +45,6 @@ func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		return err
 	}
 	api.Waiting("node %s to be changed", req.GetRef())
-	if err := conn.NeedDeadline(ctx, c, api); err != nil {
-		return err
-	}
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateNode, req)
 	if err != nil {
 		return err

@@ -97,10 +97,10 @@ func isShortPrefix(ref string) bool {
 	return err == nil
 }
 
-// isRefused reports whether the managers have refused a lookup because of the reference, the caller's role or their
-// version. They treat the removal alike, and its error is the one that the user needs.
+// isRefused reports whether the managers have refused a lookup because of the reference or the caller's role.
+// They treat the removal alike, and its error is the one that the user needs.
 func isRefused(err error) bool {
-	return errdefs.IsNotFound(err) || errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err) || errdefs.IsNotImplemented(err)
+	return errdefs.IsNotFound(err) || errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err)
 }
 
 // ask returns an error unless the user agrees to a deed. It asks only a user who can both see the question and answer it.

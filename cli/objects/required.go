@@ -3,11 +3,9 @@ package objects
 import (
 	"strconv"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/rpc"
 )
 
 // Required returns a usage error if the command line names no object of a kind. hint says how to
@@ -38,13 +36,4 @@ func One(kind, hint string) cli.BeforeFunc {
 // Usage returns a hint with the form of the command line.
 func Usage(c *cli.Context) string {
 	return strconv.Quote(c.Command.HelpName + " [OPTION...] " + c.Command.ArgsUsage)
-}
-
-// ExplainOldManager explains the error of a manager whose version does not know the objects, for
-// example "networks".
-func ExplainOldManager(err error, objects string) error {
-	if errdefs.IsNotImplemented(err) {
-		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotImplemented, "this manager or the leader runs an older version, which has no %s", objects), "upgrade all managers first")
-	}
-	return err
 }

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -88,11 +87,7 @@ func (f *forwarder) run(ctx context.Context) error {
 
 // check returns an error if the user cannot reach the task now.
 func (f *forwarder) check() error {
-	err := f.withStream(0, func(context.Context, stream, func()) error { return nil })
-	if errdefs.IsNotImplemented(err) {
-		return iostreams.WithHint(errors.New("port-forward: this manager runs an older version, which cannot forward ports"), "upgrade all managers first")
-	}
-	return err
+	return f.withStream(0, func(context.Context, stream, func()) error { return nil })
 }
 
 // accept serves the connections of a listener until ctx ends.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -38,6 +39,9 @@ type Goal struct {
 	NoRun bool
 	// Version is the service version from which messages count.
 	Version uint64
+	// MountsFrom is the lowest version of the service that the command can have written, or 0. A fault of mounts that such a
+	// version has introduced is a failure.
+	MountsFrom uint64
 	// Revision is the only target that counts as a success, or 0 for any.
 	Revision uint64
 	// LimitFaults says why the new clients of a port are not in effect, whatever the tasks do. Empty: there is no such reason.
@@ -145,6 +149,17 @@ func (v *View) Report() Report {
 	if svc == nil || svc.GetMeta().GetVersion() < v.goal.Version {
 		return Report{}
 	}
+	r := v.progress(svc)
+	if f := v.service.GetMountFault(); r.Fault == nil && v.goal.MountsFrom != 0 && f.GetVersion() >= v.goal.MountsFrom {
+		service := svc.GetSpec().GetName()
+		r.Fault = iostreams.WithHint(fmt.Errorf("%s; the task keeps running", f.GetMessage()),
+			`"ctl explain `+service+`" shows how to correct the mount, or to accept it`)
+	}
+	return r
+}
+
+// progress is Report for a service that has the version of the goal, without the fault of its mounts.
+func (v *View) progress(svc *modelv1.Service) Report {
 	if servicemode.IsJob(svc.GetSpec()) {
 		return v.jobReport()
 	}

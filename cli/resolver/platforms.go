@@ -5,10 +5,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -23,11 +21,6 @@ func SameImage(a, b *modelv1.TaskTemplate) bool {
 func (r *Resolver) Platforms(ctx context.Context, image, service string, auth *modelv1.RegistryAuth) []string {
 	if found, known := r.platforms[image]; known || !strings.Contains(image, "@") {
 		return found
-	}
-	// An older leader would store the platforms, and keep them for later images.
-	cluster, err := conn.Read(ctx, r.api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
-	if err != nil || cluster.GetFeatureLevel().GetAvailable() < featurelevel.Fourth {
-		return nil
 	}
 	resp, err := r.resolve(ctx, &controlv1.ResolveImageRequest{Image: image, Service: service, RegistryAuth: auth, Platforms: true})
 	if len(resp.GetPlatforms()) > 0 || errors.Is(err, errLate) { // otherwise the credentials of another service may help

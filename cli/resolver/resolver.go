@@ -130,8 +130,6 @@ func (r *Resolver) resolve(ctx context.Context, req *controlv1.ResolveImageReque
 		return resp, nil
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case errdefs.IsNotImplemented(err):
-		return nil, fmt.Errorf("the manager does not resolve images")
 	}
 	return nil, err
 }

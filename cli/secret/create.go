@@ -52,7 +52,7 @@ func (n noun) createCommand(s *iostreams.Streams) *cli.Command {
 			api.Waiting("the swarm to accept the %s", n.name)
 			id, err := n.create(ctx, api, spec, data)
 			if err != nil {
-				return n.explainOldManager(err)
+				return err
 			}
 			return s.Println("%s", formatter.ID(id))
 		}),

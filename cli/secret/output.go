@@ -106,7 +106,7 @@ func (n noun) inspect(s *iostreams.Streams) *cli.Command {
 		Object: func(v view) any { return newObject(v) },
 		Get: func(ctx context.Context, api *conn.Conn, ref string) (view, error) {
 			v, err := n.get(ctx, api, ref)
-			return v, n.explainOldManager(err)
+			return v, err
 		},
 	}.Command(s)
 }
@@ -155,7 +155,7 @@ func (n noun) ls(s *iostreams.Streams) *cli.Command {
 		Usage: "list the " + n.name + "s", Filters: formatter.Files, Table: table,
 		Query: func(ctx context.Context, api *conn.Conn, filter *controlv1.Filter) ([]view, error) {
 			files, users, err := n.list(ctx, api, filter)
-			return views(files, users), n.explainOldManager(err)
+			return views(files, users), err
 		},
 		Name: func(v view) string { return v.file.GetSpec().GetName() },
 		ID:   func(v view) []byte { return v.file.GetId() },

@@ -51,12 +51,12 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 			api.Waiting("the swarm to accept the %s", n.name)
 			if c.Bool("if-changed") {
 				if same, err := n.reportUnchanged(ctx, c, api, data); same || err != nil {
-					return n.explainOldManager(err)
+					return err
 				}
 			}
 			next, users, err := n.rotate(ctx, api, ref, data)
 			if err != nil {
-				return n.explainOldManager(err)
+				return err
 			}
 			if err := s.Println("%s", formatter.ID(next)); err != nil || c.Bool("detach") {
 				return err

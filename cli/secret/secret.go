@@ -127,10 +127,7 @@ func (n noun) rm(s *iostreams.Streams) *cli.Command {
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			warnings, err := n.remove(ctx, api, ref)
 			s.Warnings(warnings)
-			return n.explainOldManager(err)
+			return err
 		},
 	}.Command(s)
 }
-
-// explainOldManager explains the error of a manager whose version has no secrets and configs.
-func (n noun) explainOldManager(err error) error { return objects.ExplainOldManager(err, n.name+"s") }

@@ -39,7 +39,7 @@ func (n noun) updateCommand(s *iostreams.Streams) *cli.Command {
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			ref := c.Args().First()
 			if err := n.updateLabels(ctx, c, api, ref); err != nil {
-				return n.explainOldManager(err)
+				return err
 			}
 			return s.Println("%s", ref)
 		}),

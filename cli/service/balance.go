@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/progress"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -34,7 +33,7 @@ func balance(s *iostreams.Streams) *cli.Command {
 			resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.BalanceServices,
 				&controlv1.BalanceServicesRequest{RequestId: conn.RequestID(), Services: c.Args().Slice(), DryRun: c.Bool("dry-run"), MaxMoves: c.Uint64("max")})
 			if err != nil {
-				return objects.ExplainOldManager(err, `"service balance"`)
+				return err
 			}
 			if err := printBalance(s, resp, c.Bool("dry-run")); err != nil || c.Bool("dry-run") || c.Bool("detach") {
 				return err

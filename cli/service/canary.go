@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/cli/converge"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -43,9 +42,6 @@ func promote(s *iostreams.Streams) *cli.Command {
 }
 
 func promoteCanaries(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-	if err := conn.NeedFeatureLevel(ctx, api, "service promote", featurelevel.Fifth); err != nil {
-		return err
-	}
 	to, err := readCanaries(c, "to")
 	if err != nil {
 		return err

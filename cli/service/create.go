@@ -30,9 +30,6 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkFeatureLevel(ctx, c, api, template); err != nil {
-				return err
-			}
 			images := newImageFlags(c, api)
 			auth, err := images.credentials(ctx, template.GetContainer().GetImage(), "so nodes pull the image without credentials")
 			if err != nil {
@@ -52,7 +49,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err := s.Println("%s", id); err != nil || c.Bool("detach") {
 				return err
 			}
-			return converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil})
+			return converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil, MountsFrom: 1})
 		}),
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -125,7 +124,7 @@ func cert(s *iostreams.Streams) *cli.Command {
 func listCertificates(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.ListServiceCertificates, &controlv1.ListServiceCertificatesRequest{Ref: c.Args().First()})
 	if err != nil {
-		return objects.ExplainOldManager(err, "certificates for services")
+		return err
 	}
 	s := api.Streams()
 	var rows []formatter.Row

@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -104,13 +103,10 @@ func runRequest(c *cli.Context, s *iostreams.Streams) (*controlv1.RunServiceRequ
 	return req, err
 }
 
-// prepareRun checks the feature level, and adds the digest and the login for another image.
+// prepareRun adds the digest and the login for another image.
 func prepareRun(ctx context.Context, c *cli.Context, api *conn.Conn, req *controlv1.RunServiceRequest, limit time.Duration) (err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	if err := conn.NeedFeatureLevel(ctx, api, "service run", featurelevel.Fifth); err != nil {
-		return err
-	}
 	if req.GetImage() == "" {
 		return nil
 	}

@@ -44,9 +44,6 @@ func update(s *iostreams.Streams) *cli.Command {
 				if err := readNetworks(c, req); err != nil {
 					return err
 				}
-				if err := checkFeatureLevel(ctx, c, api, req.GetTemplate()); err != nil {
-					return err
-				}
 				if req.Canaries, err = readCanaries(c, "canary"); err != nil {
 					return err
 				}
@@ -148,6 +145,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 			}
 			goal := goalOf(v, req)
 			goal.Update = goal.Update || len(resp.GetDefaultsChanged()) > 0
+			goal.MountsFrom = req.GetVersion() + 1
 			goal.Version, goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
 			return v, goal, nil
 		}

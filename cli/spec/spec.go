@@ -253,7 +253,6 @@ func (p *parser) common(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
 	}
 }
 
-// minAvailable sends 0 only to remove a minimum, because a swarm below feature level 6 refuses the field with any value.
 func (p *parser) minAvailable(svc *modelv1.ServiceSpec) {
 	if !p.f.IsSet("min-available") {
 		return

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -15,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -40,9 +38,6 @@ type deployment struct {
 func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn, onlyShows bool) (*deployment, error) {
 	files, err := load(ctx, c, api.Streams(), c.Args().First())
 	if err != nil {
-		return nil, err
-	}
-	if err := conn.NeedFeatureLevel(ctx, api, iostreams.CommandPath(c.Command.HelpName), featurelevel.Second); err != nil {
 		return nil, err
 	}
 	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows}
@@ -104,14 +99,8 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 
 // prunedServices removes the services that the files no longer have.
 func (d *deployment) prunedServices() (actions []action) {
-	left := maps.Clone(d.have.services)
-	for _, s := range d.Services {
-		delete(left, s.Spec.GetName())
-	}
-	for _, name := range d.Inactive {
-		delete(left, name)
-	}
-	for _, name := range slices.SortedFunc(maps.Keys(left), formatter.CompareNatural) {
+	left := d.have.services
+	for _, name := range d.leftServices() {
 		request := &controlv1.RemoveServiceRequest{Ref: formatter.ID(left[name].GetService().GetId())}
 		actions = append(actions, action{step: removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], sign: "-", object: "service " + name,
 			path: stackspec.Path{"services"}, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_RemoveService{RemoveService: request}}})

@@ -14,7 +14,7 @@ import (
 )
 
 // dryRun asks the leader for a dry run of all actions, and adds a fault for each action that the leader would refuse. There is no
-// dry run with older managers, or if the stack is too large for one request. The managers still check each request.
+// dry run if the stack is too large for one request. The managers still check each request.
 func (d *deployment) dryRun(ctx context.Context, actions []action) error {
 	tried := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.change == nil })
 	if len(tried) == 0 {
@@ -26,7 +26,7 @@ func (d *deployment) dryRun(ctx context.Context, actions []action) error {
 	}
 	d.api.Waiting("the leader to try stack %s", d.Name)
 	resp, err := conn.ReadForChange(ctx, d.api, controlv1.ControlClient.TryChanges, request)
-	if errdefs.IsNotImplemented(err) || errdefs.IsResourceExhausted(err) {
+	if errdefs.IsResourceExhausted(err) {
 		d.streams().Warn("subnets and volumes are not checked in advance, because the leader cannot try the stack: " + err.Error())
 	} else if err != nil {
 		return err

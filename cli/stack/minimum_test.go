@@ -19,7 +19,6 @@ func TestADeploymentRemovesAMinimumThatTheFileLacks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A swarm below feature level 6 refuses the field even with the value 0.
 		if sent := u.request.GetSpec().MinAvailable; (sent != nil) != (had > 0) || u.request.GetSpec().GetMinAvailable() != 0 {
 			t.Errorf("stored minimum %d: sent %v", had, u.request.GetSpec())
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -30,9 +29,6 @@ func rm(s *iostreams.Streams) *cli.Command {
 		},
 		Before: requireStack,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			if err := conn.NeedFeatureLevel(ctx, api, "stack rm", featurelevel.Second); err != nil {
-				return err
-			}
 			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, name string) error {
 				api.Waiting("stack %s to be removed", name)
 				if err := remove(ctx, api, name); err != nil || c.Bool("detach") {

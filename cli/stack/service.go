@@ -40,18 +40,25 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	if err != nil {
 		return action{}, err
 	}
-	plan := func(now *controlv1.ServiceView) (update, error) { return d.newUpdate(now, s) }
+	stack := d.contextOf(s)
+	plan := func(now *controlv1.ServiceView) (update, error) {
+		u, err := d.newUpdate(now, s)
+		if err == nil {
+			u.request.Stack = stack
+		}
+		return u, err
+	}
 	if old == nil {
 		differences := compare(nil, settingsOf(s.Spec).with(templateSettings(s.Template), refSettings(s.Networks)))
 		if s.RunOnDeploy {
 			differences = append(differences, newRun("the job is new"))
 		}
-		request := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth}
+		request := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth, Stack: stack}
 		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, request, plan) }}
 		return action{step: create, sign: "+", object: "service " + name, differences: differences,
 			change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateService{CreateService: request}}}, nil
 	}
-	u, err := d.newUpdate(old, s)
+	u, err := plan(old)
 	if err != nil {
 		return action{}, err
 	}
@@ -127,7 +134,7 @@ func (d *deployment) createService(ctx context.Context, s stackspec.Service, req
 		}
 		return d.updateService(ctx, u, plan)
 	}
-	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil}
+	goal := progress.Goal{NoRun: request.GetSpec().GetSchedule() != nil, MountsFrom: 1}
 	d.await(progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName(), Goal: goal})
 	return nil
 }
@@ -140,6 +147,7 @@ func (d *deployment) updateService(ctx context.Context, u update, plan planner) 
 		resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
+			u.goal.MountsFrom = u.request.GetVersion() + 1
 			u.goal.Version, u.goal.LimitFaults = resp.GetVersion(), phrase.LimitFaults(resp.GetWarnings())
 			d.await(progress.Member{ID: string(resp.GetId()), Name: name, Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil

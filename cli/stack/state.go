@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/secretenv"
 	"github.com/skep-project/skep/internal/teamspec"
-	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -125,7 +124,6 @@ func (d *deployment) checkState(ctx context.Context) error {
 	for _, s := range d.Services {
 		if old := d.have.services[s.Spec.GetName()]; old != nil {
 			d.fault(s.Path, checkSpecChange(old.GetService().GetSpec(), s))
-			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
 			d.warnOfOtherVersions(s.Path.With("secrets"), modelv1.FileKind_FILE_KIND_SECRET, old.GetTemplate())
 			d.warnOfOtherVersions(s.Path.With("configs"), modelv1.FileKind_FILE_KIND_CONFIG, old.GetTemplate())
 		} else {
@@ -154,21 +152,6 @@ func (d *deployment) warnOfOtherVersions(at stackspec.Path, kind modelv1.FileKin
 				"; the next rotation, or a deployment that changes its containers, replaces it"}))
 		}
 	}
-}
-
-// checkPins returns an error if a service no longer pins a volume, for example after a deployment without one of the stack
-// files. Its tasks would follow the pins that exist, but the volumes of new slots would not be pinned.
-func checkPins(old, template *modelv1.TaskTemplate) error {
-	for _, m := range template.GetContainer().GetMounts() {
-		wasPinned := slices.ContainsFunc(old.GetContainer().GetMounts(), func(o *modelv1.Mount) bool {
-			return o.GetSource() == m.GetSource() && volumespec.IsPinned(o)
-		})
-		if wasPinned && !volumespec.IsPinned(m) {
-			return fmt.Errorf("volume %s is pinned, and the files do not have its option pin, which the service has; "+
-				"add driver_opts: {pin: \"true\"} to the volume, or remove the service first", m.GetSource())
-		}
-	}
-	return nil
 }
 
 // checkNames adds a fault for each new service whose name another service has. names are those of the new

@@ -16,7 +16,7 @@ import (
 // readTeam returns the team that owns a stack, or nil. It returns an error for the stack of others if the user is in teams.
 func readTeam(ctx context.Context, api *conn.Conn, stack string) (*modelv1.TeamSpec, error) {
 	teams, err := conn.ListTeamsWithoutUse(ctx, api)
-	if err != nil && !errdefs.IsNotImplemented(err) { // older managers have no teams
+	if err != nil {
 		return nil, err
 	}
 	var stacks []string

@@ -9,9 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -32,8 +30,6 @@ type version struct {
 	named *modelv1.File
 	// id is that of the version with the data. For new data, it is nil until the deployment has stored the data.
 	id []byte
-	// deployable reports that the managers can store the data for a deployment.
-	deployable bool
 	// missingFlags says for each flag that the change lacks why it is needed. Only "stack diff" continues without a flag.
 	missingFlags []string
 }
@@ -81,13 +77,11 @@ func (d *deployment) checkData(ctx context.Context, f stackspec.File, named *mod
 	case err != nil:
 		return err
 	case !compared:
-		d.warn(f.Path, "the data is not compared, because that needs feature level %d and the role operator", featurelevel.Sixth)
+		d.warn(f.Path, "the data is not compared, because that needs the role operator")
 	case filespec.IsRotating(named) && v.changes():
 		d.fault(f.Path, fmt.Errorf(`%s is being rotated; deploy again after the rotation, which "ctl %s inspect --pretty %s" shows`,
 			v.object(), filespec.Noun(f.Kind), f.Spec.GetName()))
 	case filespec.IsRotating(named): // the rotation decides which version the services get
-	case v.changes() && !v.deployable:
-		d.fault(f.Path, d.refuseBelowSixthLevel(v))
 	default:
 		d.versions = append(d.versions, v)
 		if v.changes() && f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
@@ -116,47 +110,18 @@ func (d *deployment) needFlag(v *version, flag, cause, effect string) {
 // compareData asks the managers which stored version has the data of v. It reports false for a secret that "stack diff"
 // cannot compare.
 func (d *deployment) compareData(ctx context.Context, v *version) (compared bool, err error) {
-	isSecret, ref := v.Kind == modelv1.FileKind_FILE_KIND_SECRET, formatter.ID(v.named.GetId())
 	resp, err := conn.ReadForChange(ctx, d.api, controlv1.ControlClient.CompareFile, &controlv1.CompareFileRequest{Kind: v.Kind, Ref: v.Spec.GetName(), Data: v.Data})
-	isOlderSwarm := errdefs.IsFailedPrecondition(err) || errdefs.IsNotImplemented(err)
-	switch {
-	case isSecret && d.onlyShows && (isOlderSwarm || errdefs.IsPermissionDenied(err)):
+	if v.Kind == modelv1.FileKind_FILE_KIND_SECRET && d.onlyShows && errdefs.IsPermissionDenied(err) {
 		return false, nil
-	case !isOlderSwarm:
-		v.id, v.deployable = resp.GetVersion(), true
-		return true, err
-	case isSecret: // older managers compare the data in an update that keeps the labels
-		_, err = conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),
-			Ref: ref, Version: v.named.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: v.named.GetSpec().GetLabels()}, SameData: v.Data})
-		if errdefs.IsInvalidArgument(err) {
-			return true, nil
-		}
-	default:
-		var config *controlv1.GetConfigResponse
-		config, err = conn.Read(ctx, d.api, controlv1.ControlClient.GetConfig, &controlv1.GetConfigRequest{Ref: ref})
-		if !bytes.Equal(config.GetConfig().GetData(), v.Data) {
-			return true, err
-		}
 	}
-	v.id = v.named.GetId()
+	v.id = resp.GetVersion()
 	return true, err
-}
-
-// refuseBelowSixthLevel returns the error for changed data in a swarm that cannot deploy it. It does not advise a rotation for a
-// service with canaries, because all of its tasks would get the data at once.
-func (d *deployment) refuseBelowSixthLevel(v *version) error {
-	kind := filespec.Noun(v.Kind)
-	advice := "give the " + kind + " another name"
-	if !slices.ContainsFunc(d.Services, func(s stackspec.Service) bool { return s.Canaries > 0 && len(v.references(s.Template)) > 0 }) {
-		advice += fmt.Sprintf(", or replace the data in all services with: ctl %s rotate %s FILE", kind, v.Spec.GetName())
-	}
-	return fmt.Errorf("the data of %s has changed, and a deployment applies such a change only from feature level %d on; %s", v.object(), featurelevel.Sixth, advice)
 }
 
 // addVersion adds the data of v to the action for its secret or config. Unchanged data from a rotation needs a call too, so
 // that the next change of the file does not count as the loss of that rotation.
 func (d *deployment) addVersion(a *action, v *version) {
-	if !v.changes() && (!v.deployable || !filespec.IsRotated(v.named)) {
+	if !v.changes() && !filespec.IsRotated(v.named) {
 		return
 	}
 	if v.changes() {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -156,9 +155,7 @@ func (b *bundle) readLists(ctx context.Context) (networks []*modelv1.Network, ta
 	})
 	b.try(ctx, "networks.json", func(ctx context.Context) (err error) { networks, err = conn.ListNetworks(ctx, b.api, nil); return err })
 	b.try(ctx, "cluster-volumes.json", func(ctx context.Context) (err error) {
-		if b.volumes, err = conn.ListClusterVolumes(ctx, b.api, nil); errdefs.IsNotImplemented(err) { // older managers have none
-			return nil
-		}
+		b.volumes, err = conn.ListClusterVolumes(ctx, b.api, nil)
 		return err
 	})
 	b.try(ctx, "tasks.json", func(ctx context.Context) (err error) {

@@ -11,7 +11,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -29,7 +28,7 @@ func check(s *iostreams.Streams) *cli.Command {
 			skip := c.StringSlice("skip")
 			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{Advisory: unskipped(skip)})
 			if err != nil {
-				return objects.ExplainOldManager(err, `"swarm check"`)
+				return err
 			}
 			r, err := newCheckReport(resp.GetChecks(), skip)
 			if err != nil {

@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -50,7 +49,7 @@ func serviceCA(s *iostreams.Streams) *cli.Command {
 			return conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 				if rotation != nil {
 					if err := rotateServiceCA(ctx, api, rotation); err != nil {
-						return objects.ExplainOldManager(err, "certificates for services")
+						return err
 					}
 				}
 				return showServiceCA(ctx, c, api)

@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -143,23 +142,15 @@ var settings = []setting{
 	}},
 }
 
-// setContainerDefaults parses --container-defaults. It leaves "latest" open, because that depends on the swarm: the daemon
-// chooses the version for a new swarm, and chooseLatestDefaults for an update.
+// setContainerDefaults parses --container-defaults.
 func setContainerDefaults(s *modelv1.ClusterSpec, text string) error {
 	if text == "latest" {
-		s.ContainerDefaults = 0
+		s.ContainerDefaults = clusterspec.LatestDefaults
 		return nil
 	}
 	n, err := strconv.ParseUint(text, 10, 32)
 	s.ContainerDefaults = uint32(n)
 	return want(err == nil && n >= 1 && s.GetContainerDefaults() <= clusterspec.LatestDefaults, fmt.Sprintf("1 to %d, or latest", clusterspec.LatestDefaults))
-}
-
-// chooseLatestDefaults applies "--container-defaults latest" to the settings of a swarm at a feature level.
-func chooseLatestDefaults(c *cli.Context, s *modelv1.ClusterSpec, level uint32) {
-	if c.String("container-defaults") == "latest" {
-		s.ContainerDefaults = featurelevel.LatestDefaults(level)
-	}
 }
 
 // duration parses a duration of at least low. high is the maximum, or 0 for none.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
@@ -74,8 +73,6 @@ func raiseFeatureLevel(ctx context.Context, api *conn.Conn) error {
 	api.Waiting("the swarm to raise its feature level")
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.RaiseFeatureLevel, &controlv1.RaiseFeatureLevelRequest{RequestId: conn.RequestID()})
 	switch {
-	case errdefs.IsNotImplemented(err):
-		return iostreams.WithHint(err, "this manager or the leader runs an older version: upgrade all managers first")
 	case err != nil:
 		return err
 	case resp.GetUnchanged():
@@ -100,7 +97,6 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn, login *loginFil
 		if _, err := setUpdated(c, req.GetSpec()); err != nil {
 			return err
 		}
-		chooseLatestDefaults(c, req.GetSpec(), resp.GetFeatureLevel().GetLevel())
 		if req.External, err = readExternal(c.StringSlice("external-ca")); err != nil {
 			return err
 		}

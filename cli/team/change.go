@@ -64,7 +64,7 @@ func change(c *cli.Context, s *iostreams.Streams, send sender, movesObjects bool
 			result, err := send(ctx, c, api, added, dryRun)
 			showNews(s, name, dryRun, result, shown)
 			shown = result
-			return explainOldManager(err)
+			return err
 		})(c)
 	}
 	if movesObjects {

@@ -64,7 +64,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 		Usage: "show the settings, use and objects of teams", ArgsUsage: "TEAM...", Before: objects.Required("team", listHint), Object: newObject, Pretty: pretty,
 		Get: func(ctx context.Context, api *conn.Conn, ref string) (*controlv1.GetTeamResponse, error) {
 			resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetTeam, &controlv1.GetTeamRequest{Ref: ref})
-			return resp, explainOldManager(err)
+			return resp, err
 		},
 	}.Command(s)
 }

@@ -42,7 +42,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			teams, err := conn.ListTeams(ctx, api)
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			slices.SortFunc(teams, func(a, b *controlv1.TeamView) int {
 				return formatter.CompareNatural(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())

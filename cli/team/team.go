@@ -27,8 +27,6 @@ func Command(s *iostreams.Streams) *cli.Command {
 
 const listHint = `"ctl team ls" lists them`
 
-func explainOldManager(err error) error { return objects.ExplainOldManager(err, "teams") }
-
 func rm(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "rm",
@@ -52,7 +50,7 @@ func removeTeam(ctx context.Context, c *cli.Context, s *iostreams.Streams, ref s
 		api.Waiting("the managers to check team %s", ref)
 		resp, err := conn.ReadForChange(ctx, api, controlv1.ControlClient.GetTeam, &controlv1.GetTeamRequest{Ref: ref, TryRemoval: true})
 		planned = resp.GetRemoval()
-		return explainOldManager(err)
+		return err
 	})(c)
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ func endLogins(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.EndLogins, &controlv1.EndLoginsRequest{Subject: subject})
 	switch {
 	case err != nil:
-		return objects.ExplainOldManager(err, "logins")
+		return err
 	case resp.GetEnded() == 0:
 		return iostreams.WithHint(fmt.Errorf("subject %s has no login", subject), `"ctl user ls --format '{{.Name}} {{.Subject}}'" lists them`)
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -45,21 +44,13 @@ func requireOneVolume(c *cli.Context) error {
 
 func getCluster(ctx context.Context, api *conn.Conn, ref string) (*controlv1.ClusterVolumeView, error) {
 	resp, err := conn.ReadForChange(ctx, api, controlv1.ControlClient.GetClusterVolume, &controlv1.GetClusterVolumeRequest{Ref: ref})
-	return resp.GetVolume(), explainNoClusterVolumes(err)
+	return resp.GetVolume(), err
 }
 
 // meansLocal reports whether a command continues with local volumes after a read of cluster volumes has failed. A caller
 // without the permission then gets the refusal for the command itself.
 func meansLocal(err error) bool {
-	return errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err)
-}
-
-// explainNoClusterVolumes explains the error of a manager whose version has no cluster volumes.
-func explainNoClusterVolumes(err error) error {
-	if errdefs.IsNotImplemented(err) {
-		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotImplemented, "this manager or the leader runs an older version, which has no cluster volumes"), "upgrade all nodes first")
-	}
-	return err
+	return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err)
 }
 
 // askUnlessYes returns refusal unless the command has --yes, or the user agrees on a terminal. Input from a pipe is no answer.

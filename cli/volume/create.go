@@ -46,7 +46,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			api.Waiting("node %s to create the volume", req.GetNode())
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateVolume, req)
 			if err != nil {
-				return explainOldManager(err)
+				return err
 			}
 			s.Warnings(resp.GetWarnings())
 			return s.Println("%s", resp.GetVolume().GetVolume().GetName())

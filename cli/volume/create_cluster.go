@@ -65,7 +65,7 @@ func createCluster(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	api.Waiting("the swarm to accept the volume")
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateClusterVolume, &controlv1.CreateClusterVolumeRequest{RequestId: conn.RequestID(), Spec: settings})
 	if err != nil {
-		return explainNoClusterVolumes(err)
+		return err
 	}
 	api.Streams().Warnings(resp.GetWarnings())
 	if err := created.wait(ctx, c, api, resp.GetVolume()); err != nil {

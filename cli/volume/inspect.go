@@ -32,8 +32,9 @@ type object struct {
 	Fault      string       `json:",omitempty"`
 	Backup     *backupState `json:",omitempty"`
 	// Data is the id of the data of a volume that is pinned, or has been.
-	Data         string  `json:",omitempty"`
-	RestoredFrom *origin `json:",omitempty"`
+	Data         string    `json:",omitempty"`
+	RestoredFrom *origin   `json:",omitempty"`
+	Kept         *keptCopy `json:",omitempty"`
 
 	ClusterVolume *clusterObject `json:",omitempty"`
 }
@@ -69,7 +70,7 @@ func newObject(view *controlv1.VolumeView) object {
 	return object{
 		CreatedAt: formatter.Time(v.GetCreatedAt()), Driver: driver, Labels: v.GetLabels(), Mountpoint: v.GetPath(), Name: v.GetName(), Options: v.GetOptions(), Scope: scope,
 		Node: view.GetNodeName(), NodeID: formatter.ID(view.GetNode()), Pinned: view.GetPinned(), Services: view.GetServices(), Fault: view.GetFault(),
-		Backup: newBackupState(view.GetBackup()), Data: formatter.ID(v.GetId()), RestoredFrom: newOrigin(v.GetOrigin()),
+		Backup: newBackupState(view.GetBackup()), Data: formatter.ID(v.GetId()), RestoredFrom: newOrigin(v.GetOrigin()), Kept: newKeptCopy(v.GetKept()),
 	}
 }
 
@@ -115,7 +116,7 @@ func getAll(ctx context.Context, api *conn.Conn, refs []string) (views []conn.Re
 		}
 	}
 	for i, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.GetVolume, local) {
-		views[places[i]] = conn.Result[anyVolume]{Answer: anyVolume{local: r.Answer.GetVolume()}, Err: explainOldManager(r.Err)}
+		views[places[i]] = conn.Result[anyVolume]{Answer: anyVolume{local: r.Answer.GetVolume()}, Err: r.Err}
 	}
 	return views
 }
@@ -127,6 +128,8 @@ func pretty(view *controlv1.VolumeView) *formatter.Details {
 	d.Field("Pinned", strconv.FormatBool(view.GetPinned()))
 	d.Field("Data", formatter.ShortID(v.GetId()))
 	d.Field("Restored from", formatter.VolumeOrigin(view))
+	d.Field("Kept from", keptFrom(v.GetKept()))
+	d.Field("Expires", expires(v.GetKept()))
 	d.Items("Services", view.GetServices())
 	d.Field("Backup", formatter.VolumeBackup(view))
 	d.Field("Backup job", view.GetBackup().GetJob())

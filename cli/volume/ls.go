@@ -20,7 +20,7 @@ var table = formatter.Table{
 		{Field: "Driver", Header: "DRIVER"}, {Field: "Name", Header: "VOLUME NAME"}, {Field: "Node", Header: "NODE"}, {Field: "Pinned", Header: "PINNED"},
 		{Field: "Services", Header: "SERVICES"}, {Field: "Size", Header: "SIZE"}, {Field: "Mountpoint", Header: "MOUNTPOINT"}, {Field: "Scope", Header: "SCOPE"},
 		{Field: "Labels", Header: "LABELS"}, {Field: "Fault", Header: "FAULT"}, {Field: "Ref", Header: "VOLUME"}, {Field: "Backup", Header: "BACKUP"},
-		{Field: "Data", Header: "DATA"}, {Field: "RestoredFrom", Header: "RESTORED FROM"},
+		{Field: "Data", Header: "DATA"}, {Field: "RestoredFrom", Header: "RESTORED FROM"}, {Field: "KeptFrom", Header: "KEPT FROM"}, {Field: "Expires", Header: "EXPIRES"},
 		{Field: "State", Header: "STATE"}, {Field: "Tasks", Header: "HELD BY"}, {Field: "Next", Header: "NEXT STEP"},
 	},
 	Default: []formatter.Cell{
@@ -28,6 +28,7 @@ var table = formatter.Table{
 		{Text: "{{.Backup}}", DropOrder: 4},
 		{Text: "{{.State}}", OnlyWith: "State"}, {Text: "{{.Tasks}}", OnlyWith: "Tasks", MinWidth: 12}, {Text: "{{.Next}}", OnlyWith: "Next", DropOrder: 5},
 		{Text: "{{.Data}}", OnlyWith: "Data", DropOrder: 2}, {Text: "{{.RestoredFrom}}", OnlyWith: "RestoredFrom", DropOrder: 6},
+		{Text: "{{.KeptFrom}}", OnlyWith: "KeptFrom", MinWidth: 12}, {Text: "{{.Expires}}", OnlyWith: "Expires"},
 	},
 	Quiet: "Ref",
 }
@@ -95,6 +96,9 @@ func (l listing) printAll(ctx context.Context) error {
 	}
 	if l.sizes && l.look.Format == "" && !l.look.Quiet {
 		l.look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}\t{{.Backup}}\t{{.Data}}\t{{.RestoredFrom}}"
+		if slices.ContainsFunc(volumes, func(v *controlv1.VolumeView) bool { return v.GetVolume().GetKept() != nil }) {
+			l.look.Format += "\t{{.KeptFrom}}\t{{.Expires}}"
+		}
 	}
 	return table.Print(l.api.Streams().Out, l.look, append(rows(volumes, sameName, l.sizes), cluster...))
 }
@@ -130,7 +134,7 @@ func list(ctx context.Context, s *iostreams.Streams, api *conn.Conn, filter *con
 	api.Waiting("the nodes to list their volumes")
 	volumes, warnings, err := conn.ListVolumes(ctx, api, filter, sizes)
 	if err != nil {
-		return nil, explainOldManager(err)
+		return nil, err
 	}
 	for i, text := range warnings {
 		warnings[i] = text + "; only its pinned volumes are known"
@@ -174,7 +178,7 @@ func rows(volumes []*controlv1.VolumeView, sameName map[string]int, sizes bool) 
 			"Driver": driver, "Name": v.GetName(), "Node": view.GetNodeName(), "Pinned": "", "Services": strings.Join(view.GetServices(), ","), "Size": "N/A",
 			"Mountpoint": v.GetPath(), "Scope": scope, "Labels": strings.Join(formatter.Labels(v.GetLabels()), ","), "Fault": view.GetFault(), "Ref": v.GetName(),
 			"Backup": formatter.VolumeBackup(view), "State": "", "Tasks": "", "Next": "",
-			"Data": formatter.ShortID(v.GetId()), "RestoredFrom": formatter.VolumeOrigin(view),
+			"Data": formatter.ShortID(v.GetId()), "RestoredFrom": formatter.VolumeOrigin(view), "KeptFrom": keptFrom(v.GetKept()), "Expires": expires(v.GetKept()),
 		}
 		if view.GetPinned() {
 			row["Pinned"] = "yes"

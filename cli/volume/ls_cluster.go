@@ -25,7 +25,7 @@ var clusterTable = formatter.Table{
 func (l listing) clusterRows(ctx context.Context) ([]formatter.Row, error) {
 	volumes, err := conn.ListClusterVolumes(ctx, l.api, l.filter)
 	if err != nil {
-		return nil, explainNoClusterVolumes(err)
+		return nil, err
 	}
 	slices.SortFunc(volumes, func(a, b *controlv1.ClusterVolumeView) int { return formatter.CompareNatural(nameOf(a), nameOf(b)) })
 	var out []formatter.Row
@@ -48,6 +48,6 @@ func clusterRow(v *controlv1.ClusterVolumeView) formatter.Row {
 		"Driver": settings.GetDriver(), "Name": settings.GetName(), "Ref": settings.GetName(), "Scope": clusterScope, "State": v.GetState(),
 		"Node": strings.Join(formatter.VolumeNodes(v), ","), "Tasks": strings.Join(formatter.VolumeTasks(v), ","), "Services": strings.Join(v.GetServices(), ","),
 		"Size": cmp.Or(formatter.VolumeCapacity(v), "N/A"), "Labels": strings.Join(formatter.Labels(settings.GetLabels()), ","),
-		"Fault": v.GetObstacle(), "Next": v.GetNext(), "Pinned": "", "Mountpoint": "", "Backup": "", "Data": "", "RestoredFrom": "",
+		"Fault": v.GetObstacle(), "Next": v.GetNext(), "Pinned": "", "Mountpoint": "", "Backup": "", "Data": "", "RestoredFrom": "", "KeptFrom": "", "Expires": "",
 	}
 }

@@ -49,7 +49,7 @@ func move(s *iostreams.Streams) *cli.Command {
 			for awaited := ""; ; {
 				resp, err := conn.Change(ctx, api, controlv1.ControlClient.MoveVolume, req)
 				if err != nil {
-					return explainOldManager(err)
+					return err
 				}
 				if resp.GetDone() {
 					s.Warnings(resp.GetWarnings())

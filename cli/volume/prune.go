@@ -18,7 +18,7 @@ func prune(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "prune",
 		Usage:       "delete the volumes of all nodes that no service uses, with their data",
-		Description: `Without --all, it deletes only anonymous volumes, as Docker does. It never deletes a cluster volume, or a volume that is or was pinned; "ctl volume rm" does. The filter "label!=KEY" keeps the volumes with a label.`,
+		Description: `Without --all, it deletes only the copies that nodes have kept of anonymous volumes. It never deletes a cluster volume, or a volume that is or was pinned; "ctl volume rm" does. The filter "label!=KEY" keeps the volumes with a label.`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also delete volumes with a name"},
 			&cli.StringSliceFlag{Name: "filter", KeepSpace: true, Usage: "delete only volumes that match `KEY=VALUE`; KEY is label, label!, name or node"},

@@ -75,7 +75,7 @@ func confirmNode(ctx context.Context, api *conn.Conn, ref string) (string, error
 
 func removeLocal(ctx context.Context, api *conn.Conn, ref string) error {
 	_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveVolume, &controlv1.RemoveVolumeRequest{RequestId: conn.RequestID(), Ref: ref})
-	return explainOldManager(err)
+	return err
 }
 
 func removeCluster(ctx context.Context, c *cli.Context, api *conn.Conn, typed string, v *controlv1.ClusterVolumeView) error {

@@ -31,7 +31,7 @@ func update(s *iostreams.Streams) *cli.Command {
 			api.Waiting("the swarm to accept the change")
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateClusterVolume, req)
 			if err != nil {
-				return explainNoClusterVolumes(err)
+				return err
 			}
 			s.Warnings(resp.GetWarnings())
 			if req.RequiredBytes != nil {

@@ -9,14 +9,12 @@ package volume
 import (
 	"context"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/volume/backup"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -55,19 +53,11 @@ func unpin(s *iostreams.Streams) *cli.Command {
 				api.Waiting("volume %s to be unpinned", ref)
 				resp, err := conn.Change(ctx, api, controlv1.ControlClient.UnpinVolume, &controlv1.UnpinVolumeRequest{RequestId: conn.RequestID(), Ref: ref})
 				if err != nil {
-					return explainOldManager(err)
+					return err
 				}
 				s.Warnings(resp.GetWarnings())
 				return s.Println("%s", ref)
 			})
 		}),
 	}
-}
-
-// explainOldManager explains the error of a manager whose version has no volumes.
-func explainOldManager(err error) error {
-	if errdefs.IsNotImplemented(err) {
-		return iostreams.WithHint(rpc.Errorf(errdefs.ErrNotImplemented, "this manager, the leader or the node runs an older version, which has no volumes"), "upgrade all nodes first")
-	}
-	return err
 }

@@ -79,7 +79,6 @@ networks:
 
 volumes:
   data:
-    driver_opts: {pin: "true"} # the database never starts on a node without its data
 
 configs:
   hba: {file: ./pg_hba.conf}

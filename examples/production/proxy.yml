@@ -48,6 +48,7 @@ configs:
 
 volumes:
   acme:
+    driver_opts: {pin: "false"} # a cache: on another host, the job orders a new certificate
 
 secrets:
   cert: {external: true, x-skep: {supplied: true}} # the job "renew" replaces its data

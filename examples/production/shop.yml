@@ -66,7 +66,6 @@ networks:
 
 volumes:
   data:
-    driver_opts: {pin: "true"} # the database never starts on a node without its data
 
 secrets:
   password: {name: shop_password, external: true, x-skep: {generated: true}}

@@ -27,18 +27,26 @@ type manager struct {
 	store *store.Store
 	// db applies changes at once.
 	db *store.DB
+	// log applies operations as the loops of a leader do.
+	log *storetest.Log
 	// events has the events of the applied entries.
 	events *events.Buffer
 	// first is the index of the snapshot with which the replay started.
 	first uint64
 }
 
+// newManager returns a manager with an empty state.
+func newManager() *manager {
+	m := &manager{events: &events.Buffer{}}
+	m.store, m.db, m.log = storetest.New()
+	m.store.Observe(m.events)
+	return m
+}
+
 // replay returns the manager that starts with a state directory, after the entry with the index last.
 func replay(t testing.TB, dir string, last uint64) *manager {
 	t.Helper()
-	m := &manager{events: &events.Buffer{}}
-	m.store, m.db, _ = storetest.New()
-	m.store.Observe(m.events)
+	m := newManager()
 	m.first = statedir.Replay(t, dir, m.store, last)
 	return m
 }

@@ -2,7 +2,6 @@ package released
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -47,22 +46,14 @@ func (f flag) check(t *testing.T) error {
 func TestEveryCommandAndFlagIsAccepted(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
-	checked := map[flag]bool{} // most flags are in every release
-	for _, dir := range releases(t) {
-		r := release{t, dir}
-		for _, row := range r.table(3, "flags.tsv") {
-			f := flag{row[0], row[1], row[2] == "value"}
-			if checked[f] {
-				continue
-			}
-			checked[f] = true
-			if err := f.check(t); err != nil {
-				t.Errorf("%s: %v", filepath.Base(dir), err)
-			}
+	rows := previousRelease(t).table(3, "flags.tsv")
+	for _, row := range rows {
+		if err := (flag{row[0], row[1], row[2] == "value"}).check(t); err != nil {
+			t.Error(err)
 		}
 	}
-	if len(checked) < 1100 {
-		t.Errorf("checked %d flags, want at least 1100", len(checked))
+	if len(rows) < 1100 {
+		t.Errorf("checked %d flags, want at least 1100", len(rows))
 	}
 }
 

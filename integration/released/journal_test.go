@@ -11,7 +11,7 @@ import (
 // TestWorkerJournalOpens compares the journals with state/journals.tsv, which has the host, the index of
 // the last assignments, and the numbers of managers, tasks and running tasks.
 func TestWorkerJournalOpens(t *testing.T) {
-	eachRelease(t, func(r release) {
+	eachSwarm(t, func(r release) {
 		swarm := r.state()
 		for _, row := range r.table(5, "state", "journals.tsv") {
 			w, node := statedir.OpenJournal(r, r.unpack(row[0]))

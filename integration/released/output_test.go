@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 // TestOutputKeepsKeysAndValues runs the commands of output/commands.tsv on the stored swarm. All keys must
@@ -14,10 +17,19 @@ import (
 // state/varies.tsv.
 func TestOutputKeepsKeysAndValues(t *testing.T) {
 	eachRelease(t, func(r release) {
-		s := r.serve(r.replayAll())
+		m := r.replayAll()
+		s := r.serve(m)
 		s.useContext(r)
 		varies := r.varying()
-		for _, row := range r.table(3, "output", "commands.tsv") {
+		// The list of backups runs a job, so it needs the floor. It comes last, because the other commands show the stored level.
+		rows, runsJob := r.table(3, "output", "commands.tsv"), func(row []string) bool { return strings.HasPrefix(row[1], "volume backup ls") }
+		if i := slices.IndexFunc(rows, runsJob); i >= 0 {
+			rows = slices.Concat(rows[:i], rows[i+1:], rows[i:i+1])
+		}
+		for _, row := range rows {
+			if runsJob(row) {
+				r.must(m.log.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Floor}}}))
+			}
 			file, command, same := row[0], row[1], row[2] == "state"
 			command = strings.NewReplacer("/tmp/", r.path("stack")+"/", "--since 1h", "--since 100000h").Replace(command)
 			out := s.ctl(command)

@@ -2,16 +2,18 @@ package released
 
 import (
 	"bytes"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 )
 
-// A release is a released version: a directory in testdata with what it offered and stored.
+// A release is a directory in testdata with what released versions offered and stored.
 type release struct {
 	*testing.T
 	dir string
@@ -20,8 +22,30 @@ type release struct {
 // eachRelease runs a test for every released version. The tests run in parallel.
 func eachRelease(t *testing.T, test func(r release)) {
 	t.Helper()
+	each(t, releases(t), test)
+}
+
+// previousRelease returns the release at the floor. Only its programs must keep working.
+func previousRelease(t *testing.T) release {
+	return release{t, "testdata/v" + featurelevel.FloorVersion + ".0"}
+}
+
+// eachSwarm runs a test for every stored swarm: those of the released versions, and those that went through several versions.
+func eachSwarm(t *testing.T, test func(r release)) {
+	t.Helper()
+	states, err := filepath.Glob("testdata/*/state")
+	if err != nil || len(states) < 2 {
+		t.Fatalf("stored swarms: %q, %v; want at least 2", states, err)
+	}
+	for i, state := range states {
+		states[i] = filepath.Dir(state)
+	}
+	each(t, states, test)
+}
+
+func each(t *testing.T, dirs []string, test func(r release)) {
+	t.Helper()
 	t.Parallel()
-	dirs := releases(t)
 	for _, dir := range dirs {
 		t.Run(filepath.Base(dir), func(t *testing.T) {
 			t.Parallel()
@@ -33,12 +57,12 @@ func eachRelease(t *testing.T, test func(r release)) {
 // releases returns the directory of each released version.
 func releases(t *testing.T) (dirs []string) {
 	t.Helper()
-	lists, err := filepath.Glob("testdata/*/flags.tsv")
-	if err != nil || len(lists) < 2 {
-		t.Fatalf("released versions: %q, %v; want at least 2", lists, err)
+	outputs, err := filepath.Glob("testdata/*/output")
+	if err != nil || len(outputs) < 2 {
+		t.Fatalf("released versions: %q, %v; want at least 2", outputs, err)
 	}
-	for _, list := range lists {
-		dirs = append(dirs, filepath.Dir(list))
+	for _, output := range outputs {
+		dirs = append(dirs, filepath.Dir(output))
 	}
 	return dirs
 }
@@ -52,6 +76,23 @@ func (r release) path(parts ...string) string {
 func (r release) has(parts ...string) bool {
 	_, err := os.Stat(r.path(parts...))
 	return err == nil
+}
+
+// glob returns the names of the files in a directory of the release that match a pattern. There must be one.
+func (r release) glob(dir, pattern string) []string {
+	r.Helper()
+	names, err := fs.Glob(os.DirFS(r.path(dir)), pattern)
+	if err != nil || len(names) == 0 {
+		r.Fatalf("%s: no such file: %v", r.path(dir, pattern), err)
+	}
+	return names
+}
+
+func (r release) must(err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
 }
 
 func (r release) read(parts ...string) []byte {

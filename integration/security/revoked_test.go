@@ -31,7 +31,7 @@ func session(ctx context.Context, cc *grpc.ClientConn) (dispatchv1.Dispatch_Sess
 	if err != nil {
 		return nil, err
 	}
-	open := &dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: []byte("of the thief----")}}}
+	open := &dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: []byte("of the thief----"), FeatureLevel: version.FeatureLevel}}}
 	if err := s.Send(open); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	} // otherwise the next read returns the reason

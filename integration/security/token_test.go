@@ -164,7 +164,7 @@ func TestAuditRecordsExpiredToken(t *testing.T) {
 		hosts[i] = h
 	}
 	alone, later := hosts[0], hosts[1]
-	if _, err := alone.ctl("swarm", "init", "--no-standing-tokens", "--advertise-addr", alone.addr, "--listen-addr", alone.addr); err != nil {
+	if _, err := alone.ctl("swarm", "init", "--default-join-tokens", "off", "--advertise-addr", alone.addr, "--listen-addr", alone.addr); err != nil {
 		t.Fatal(err)
 	}
 	text, err := alone.ctl("swarm", "token", "create", "-q", "--role", "manager", "--ttl", "1s")
@@ -184,7 +184,7 @@ func TestAuditRecordsExpiredToken(t *testing.T) {
 	}
 	trail := ""
 	if err := until("an audit record of the refusal", func() (err error) {
-		trail, err = alone.ctl("audit", "ls", "--refused", "--did", "Enroll", "--no-trunc", "--format", "{{.Who}} {{.From}} {{.Reason}}")
+		trail, err = alone.ctl("audit", "ls", "--refused", "--action", "Enroll", "--no-trunc", "--format", "{{.Who}} {{.From}} {{.Reason}}")
 		if err == nil && !strings.Contains(trail, "join token refused: it expired at ") {
 			err = errors.New(trail)
 		}

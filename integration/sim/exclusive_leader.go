@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/exclusive"
@@ -91,7 +92,7 @@ func (w *ExclusiveWorld) create(m *member, snap *store.Snapshot) bool {
 	}
 	w.created = true
 	ops := []*logv1.Operation{
-		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: exclusiveCluster.Bytes(), FeatureLevel: 2, Spec: exclusiveSettings(6*time.Second, 500*time.Millisecond), History: w.history.Bytes()}}},
+		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: exclusiveCluster.Bytes(), FeatureLevel: featurelevel.Floor, Spec: exclusiveSettings(6*time.Second, 500*time.Millisecond), History: w.history.Bytes()}}},
 		{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: exclusiveService.Bytes(), Current: 1, Target: 1, LastRevision: 1, Spec: &modelv1.ServiceSpec{
 			Name: "db", Exclusive: true, Restart: &modelv1.RestartPolicy{}, Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: slots}}}}}},
 	}

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -147,7 +148,7 @@ func (w *NetworkWorld) lead(ctx context.Context, m *member) {
 // create creates the cluster and the hosts. Its pool has eight ranges, so networks compete for them.
 func (w *NetworkWorld) create(m *member) {
 	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: w.cluster.Bytes(), History: w.history.Bytes(), FeatureLevel: 2, Spec: &modelv1.ClusterSpec{Lease: int64(networkLease), Networks: &modelv1.NetworkSettings{
+		Id: w.cluster.Bytes(), History: w.history.Bytes(), FeatureLevel: featurelevel.Floor, Spec: &modelv1.ClusterSpec{Lease: int64(networkLease), Networks: &modelv1.NetworkSettings{
 			Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{"10.0.0.0/21"}, SubnetLength: 28,
 		}},
 	}}}}
@@ -155,7 +156,7 @@ func (w *NetworkWorld) create(m *member) {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 			Id: h.id.Bytes(), Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Role: modelv1.Role_ROLE_WORKER,
 			Spec:        &modelv1.NodeSpec{Role: modelv1.Role_ROLE_WORKER, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
-			Description: &modelv1.NodeDescription{Hostname: "host-" + h.id.Short(), FeatureLevel: 2}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
+			Description: &modelv1.NodeDescription{Hostname: "host-" + h.id.Short(), FeatureLevel: featurelevel.Floor}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 		}}})
 	}
 	w.submitOperations(m, ops...)

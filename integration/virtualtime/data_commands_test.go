@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-project/skep/internal/backupspec"
@@ -28,16 +29,46 @@ func pinnedMount(source, name string) *modelv1.Mount {
 }
 
 func (d *dataHistory) createDatabase(s *dataSwarm, replicas uint64, constraints ...string) {
+	if err := d.tryDatabase(s, "db", replicas, constraints...); err != nil {
+		d.c.t.Fatal(err)
+	}
+}
+
+func (d *dataHistory) tryDatabase(s *dataSwarm, service string, replicas uint64, constraints ...string) error {
 	t := template(databaseImage)
 	t.Placement.Constraints = constraints
 	for _, name := range databaseVolumes {
-		t.Container.Mounts = append(t.Container.Mounts, pinnedMount(name, name))
+		m := pinnedMount(name, name)
+		if d.plainMounts {
+			m.VolumeOptions = nil
+		}
+		t.Container.Mounts = append(t.Container.Mounts, m)
 	}
 	ctx, stop := d.c.within(commandTimeout)
 	defer stop()
-	if _, err := s.manager.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: requestID(), Spec: replicated("db", replicas), Template: t}); err != nil {
+	_, err := s.manager.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: requestID(), Spec: replicated(service, replicas), Template: t})
+	return err
+}
+
+// redeploy tries to add a second writer by a rename and by a scale, and then removes the database and creates it again at once.
+func (d *dataHistory) redeploy() error {
+	s := d.production
+	if len(d.inUse(s)) < len(databaseVolumes) || d.showsChoice(s) {
+		return errNotNow
+	}
+	scaled := s.manager.edit("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 })
+	for _, err := range []error{scaled, d.tryDatabase(s, "renamed", 1, onWorkers)} {
+		if err == nil || !strings.Contains(err.Error(), "second writer") {
+			d.fail("a second writer gets %v, want a refusal", err)
+		}
+	}
+	ctx, stop := d.c.within(commandTimeout)
+	defer stop()
+	if _, err := s.manager.control().RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: requestID(), Ref: "db"}); err != nil {
 		d.c.t.Fatal(err)
 	}
+	d.createDatabase(s, 1, onWorkers)
+	return nil
 }
 
 func (d *dataHistory) scale(s *dataSwarm, replicas uint64) {

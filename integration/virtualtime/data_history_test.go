@@ -84,8 +84,10 @@ type dataHistory struct {
 	c                 *cluster
 	random            *rand.Rand
 	production, drill *dataSwarm
-	lost              map[*host]loss
-	rejoined          map[*host]bool
+	// plainMounts is true if the mounts of the database have no options.
+	plainMounts bool
+	lost        map[*host]loss
+	rejoined    map[*host]bool
 	// repository has the backups, the oldest first. date is the time of the last one.
 	repository []backupspec.Backup
 	date       time.Time
@@ -119,7 +121,7 @@ type dataHistory struct {
 func newDataHistory(c *cluster, seed uint64) *dataHistory {
 	d := &dataHistory{
 		c: c, random: rand.New(rand.NewPCG(seed, 0)), lost: map[*host]loss{}, rejoined: map[*host]bool{}, date: time.Now().UTC(), counts: map[string]int{},
-		databases: map[id.ID]mounted{}, snapshots: map[string]savedData{}, saved: map[string]savedData{},
+		plainMounts: seed%2 == 1, databases: map[id.ID]mounted{}, snapshots: map[string]savedData{}, saved: map[string]savedData{},
 	}
 	c.observer = d
 	c.t.Cleanup(func() {
@@ -175,6 +177,7 @@ var dataSteps = []dataStep{
 	{"move", (*dataHistory).someMove},
 	{"pin", (*dataHistory).somePin},
 	{"removal", (*dataHistory).someRemoval},
+	{"new deployment", (*dataHistory).redeploy},
 	{"drill", (*dataHistory).someDrill},
 	{"loss of a host", (*dataHistory).someLoss},
 	{"backup of a lost host", (*dataHistory).lateBackup},

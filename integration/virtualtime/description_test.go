@@ -36,6 +36,7 @@ func oldDescription() *modelv1.NodeDescription {
 		Subnets: []string{"10.0.0.0/24"}, FloatingAddresses: []string{"10.0.0.96"},
 		UsernsFault: "runc is old", Selinux: true, DockerSockets: []*modelv1.DockerSocket{{Path: "/run/docker.sock", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
 		HostProblems: []*modelv1.HostProblem{{Check: "memory-limits", Message: "works without memory limits"}}, InputFirewall: "ufw",
+		UnpinnedVolumes: map[string]string{"share": "nfs"}, VolumeGenerations: []*modelv1.VolumeGeneration{{Id: slices.Repeat([]byte{9}, 16), Name: "db", Generation: 1}},
 		UnlockKeySave:  &modelv1.UnlockKeySave{Number: 1, Fault: "no TPM"},
 		Images:         &modelv1.ImageInventory{Keys: []uint64{1}, Faults: []*modelv1.SpareImageFault{{Key: 2, Reason: "no room", NoRoom: true}}},
 		CsiNodes:       []*modelv1.CSINode{{Driver: "csi.example", NodeId: "w1", Fault: "not ready"}},
@@ -83,7 +84,7 @@ func TestNoEmptyOrOldReportOfANodeStopsItsTasks(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			want := proto.CloneOf(d)
 			want.DataAddressChosen = d.GetDataAddressChosen() && d.GetDataAddress() != "" // managers store it only with an address
-			want.Images = nil                                                             // the control API does not return them
+			want.Images, want.UnpinnedVolumes, want.VolumeGenerations = nil, nil, nil     // the control API does not return them
 			if got := m.nodes()[w.name].GetNode().GetDescription(); !proto.Equal(got, want) {
 				t.Fatalf("the managers have the description %v, want %v", got, want)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -251,7 +252,7 @@ func TestAFailoverDoesNotWaitForAPullOfFourSeconds(t *testing.T) {
 				lost.cutPower()
 				old := s.m.tasks("web", isRunning)[0].GetTask()
 				s.c.until(time.Minute, "the slot free", func() bool {
-					t := s.state().Task(storedID(old.GetId()))
+					t := s.state().Task(id.Of(old.GetId()))
 					return nodeState(s.state(), t.Node) == down && !s.state().MayRun(t)
 				})
 				s.c.until(time.Second, "the replacement running", func() bool {

@@ -103,17 +103,15 @@ func TestLeaderTransfersLeadershipAtHostShutdown(t *testing.T) {
 	})
 }
 
-func TestATaskWithALocalVolumeWaitsFiveMinutesForAHostThatHasShutDown(t *testing.T) {
+func TestATaskWithALocalVolumeWaitsForAHostThatHasShutDown(t *testing.T) {
 	withSickCase(t, 2, func(h *sickCase) {
 		_, w := h.run(replicated("app", 1), templateWithData())
 		w.powerOff()
-		h.pass(4 * time.Minute)
+		h.pass(10 * time.Minute)
+		h.want(len(h.appHosts()) == 0, "the task has left its data")
 		w.boot()
 		w.start()
 		h.pass(10 * time.Second)
-		h.want(len(w.containers.Running()) == 1, "the task has left its data")
-		w.powerOff()
-		h.pass(5*time.Minute + 5*time.Second)
-		h.want(len(h.appHosts()) == 1, "the task still waits")
+		h.want(len(w.containers.Running()) == 1, "the task still waits")
 	})
 }

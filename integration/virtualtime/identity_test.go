@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/audit"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -48,7 +49,7 @@ func (h *host) runWithIdentity(name string, worker *host, tokens ...*modelv1.Ide
 	tpl.Placement.Constraints, tpl.Identity = []string{"node.hostname == " + worker.name}, &modelv1.ServiceIdentity{Signal: "HUP", Tokens: tokens}
 	h.createFrom(replicated(name, 1), tpl)
 	h.c.until(5*time.Second, name+" running", func() bool { return len(h.tasks(name, isRunning)) == 1 })
-	return &program{host: worker, name: name, dir: worker.containers.IdentityFiles(storedID(h.tasks(name, isRunning)[0].GetTask().GetId()))}
+	return &program{host: worker, name: name, dir: worker.containers.IdentityFiles(id.Of(h.tasks(name, isRunning)[0].GetTask().GetId()))}
 }
 
 func (p *program) load() (*x509svid.SVID, *x509bundle.Bundle) {

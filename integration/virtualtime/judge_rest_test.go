@@ -41,7 +41,7 @@ func (j *judge) checkRest(via *host, works workingTest) {
 	defer func() { j.quiet = nil }()
 	for svc := range j.state().Services() {
 		s, findings := j.explain(via, svc.GetSpec().GetName())
-		r := restingService{judge: j, s: s, svc: s.Service(storedID(svc.GetId())), findings: findings, works: works}
+		r := restingService{judge: j, s: s, svc: s.Service(id.Of(svc.GetId())), findings: findings, works: works}
 		r.check()
 	}
 }
@@ -102,7 +102,7 @@ type restingService struct {
 }
 
 func (r restingService) check() {
-	service := storedID(r.svc.GetId())
+	service := id.Of(r.svc.GetId())
 	slots := r.wantedSlots()
 	if want := r.svc.GetSpec().GetReplicated().GetReplicas(); r.svc.GetSpec().GetGlobal() == nil && uint64(len(slots)) != want {
 		r.faultf(ruleRuns, r.svc, "the service has %d slots, want %d", len(slots), want)
@@ -132,20 +132,20 @@ func (r restingService) throughoutRest(ok func(*store.Snapshot) bool) bool {
 // wantedSlots returns the slots that should have a task. A global service has one on each node that is not drained and
 // satisfies the constraints of both its current and its target revision.
 func (r restingService) wantedSlots() (slots []slot) {
-	service := storedID(r.svc.GetId())
+	service := id.Of(r.svc.GetId())
 	if r.svc.GetSpec().GetGlobal() == nil {
 		return slotsOf(r.s, service)
 	}
 	for n := range r.s.Nodes() {
 		if n.GetSpec().GetAvailability() != drainedNode && satisfies(n, r.template(r.svc.GetCurrent())) && satisfies(n, r.template(r.svc.GetTarget())) {
-			slots = append(slots, slot{service: service, node: storedID(n.GetId())})
+			slots = append(slots, slot{service: service, node: id.Of(n.GetId())})
 		}
 	}
 	return slots
 }
 
 func (r restingService) template(number uint64) *modelv1.TaskTemplate {
-	return r.s.Revision(storedID(r.svc.GetId()), number).GetTemplate()
+	return r.s.Revision(id.Of(r.svc.GetId()), number).GetTemplate()
 }
 
 // checkSlot reports whether the slot waits for a task or for a successor.
@@ -167,7 +167,7 @@ func (r restingService) checkSlot(at slot) bool {
 		revisions = []uint64{newest.Revision}
 	}
 	for n := range r.s.Nodes() {
-		node := storedID(n.GetId())
+		node := id.Of(n.GetId())
 		if (!at.global() || at.node == node) && !slices.ContainsFunc(revisions, func(number uint64) bool { return !r.couldRun(node, r.template(number)) }) {
 			r.faultf(ruleRuns, r.svc, "%s could run r%v of %s; explain says %v", hostnameOf(r.s, node), revisions, at.name(r.s), r.findings)
 		}
@@ -193,7 +193,7 @@ func (r restingService) couldRun(node id.ID, tpl *modelv1.TaskTemplate) bool {
 func (r restingService) names(at slot) bool {
 	return slices.ContainsFunc(r.findings, func(f *controlv1.Finding) bool {
 		return at.global() && mentions(f, hostnameOf(r.s, at.node)) || slices.ContainsFunc(f.GetTasks(), func(task []byte) bool {
-			t := r.s.Task(storedID(task))
+			t := r.s.Task(id.Of(task))
 			return t != nil && slotOf(t) == at
 		})
 	})

@@ -127,7 +127,7 @@ func (j *judge) hasLostItsNode(s *store.Snapshot, at slot) bool {
 // slot counts for the work that has emptied it, but does not block later updates: it can wait for ever.
 func (j *judge) forgetSlotsWithoutNode(c commit, svc *modelv1.Service) {
 	maps.DeleteFunc(j.emptied, func(at slot, _ bool) bool {
-		return at.service == storedID(svc.GetId()) && at.has(c.after, func(s *store.Snapshot, t *store.Task) bool {
+		return at.service == id.Of(svc.GetId()) && at.has(c.after, func(s *store.Snapshot, t *store.Task) bool {
 			return lacksNode(s, t) && t.Revision != svc.GetTarget()
 		})
 	})
@@ -261,7 +261,7 @@ func (j *judge) checkRevision(after *store.Snapshot, t *store.Task) {
 }
 
 func (j *judge) checkEvidence(c commit, svc *modelv1.Service) {
-	service := storedID(svc.GetId())
+	service := id.Of(svc.GetId())
 	old := c.before.Service(service)
 	if svc.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || old.GetCurrent() == svc.GetCurrent() {
 		return

@@ -124,7 +124,7 @@ func isStranded(s *store.Snapshot, t *store.Task) bool {
 	svc := s.Service(t.Service)
 	target := s.Revision(t.Service, svc.GetTarget()).GetTemplate()
 	return slotOf(t).global() || !slices.ContainsFunc(slices.Collect(s.Nodes()), func(n *modelv1.Node) bool {
-		return storedID(n.GetId()) != t.Node && n.GetSpec().GetAvailability() != drainedNode &&
+		return id.Of(n.GetId()) != t.Node && n.GetSpec().GetAvailability() != drainedNode &&
 			(satisfies(n, templateOf(s, t)) || !isPaused(svc) && satisfies(n, target))
 	})
 }
@@ -142,7 +142,7 @@ func policiesOf(s *store.Snapshot, svc *modelv1.Service) []*modelv1.UpdateConfig
 // the record of the service.
 func rollbackIsDue(s *store.Snapshot, svc *modelv1.Service) bool {
 	return svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && svc.GetSpec().GetUpdate().GetFailureAction() == rollsBack &&
-		slices.ContainsFunc(slices.Collect(s.TasksByService(storedID(svc.GetId()))), func(t *store.Task) bool {
+		slices.ContainsFunc(slices.Collect(s.TasksByService(id.Of(svc.GetId()))), func(t *store.Task) bool {
 			return t.Revision == svc.GetTarget() && hasFailed(t)
 		})
 }

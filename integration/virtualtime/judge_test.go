@@ -172,12 +172,12 @@ func (j *judge) tracef(c commit, service, format string, args ...any) {
 
 func (j *judge) traceCommit(c commit) {
 	for n := range c.after.Nodes() {
-		if old := c.before.Node(storedID(n.GetId())); old != n && j.describeNode(old) != j.describeNode(n) {
+		if old := c.before.Node(id.Of(n.GetId())); old != n && j.describeNode(old) != j.describeNode(n) {
 			j.tracef(c, "", "%s", j.describeNode(n))
 		}
 	}
 	for svc := range c.after.Services() {
-		if old := c.before.Service(storedID(svc.GetId())); old != svc && describeService(old) != describeService(svc) {
+		if old := c.before.Service(id.Of(svc.GetId())); old != svc && describeService(old) != describeService(svc) {
 			j.tracef(c, svc.GetSpec().GetName(), "%s", describeService(svc))
 		}
 	}
@@ -223,10 +223,4 @@ func describeTask(s *store.Snapshot, t *store.Task) string {
 
 func hostnameOf(s *store.Snapshot, node id.ID) string {
 	return s.Node(node).GetDescription().GetHostname()
-}
-
-// storedID converts an id that the store has checked.
-func storedID(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -26,7 +26,7 @@ type keptJudge struct {
 
 // hasPins reports whether t has pinned volumes, and all of them are still pinned to its node.
 func hasPins(s *store.Snapshot, t *store.Task) bool {
-	return len(t.Volumes) > 0 && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return storedID(s.Volume(x).GetNode()) != t.Node })
+	return len(t.Volumes) > 0 && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return id.Of(s.Volume(x).GetNode()) != t.Node })
 }
 
 // mustBeKept reports whether t is a running replica with pins, and its node is down but may still run it.

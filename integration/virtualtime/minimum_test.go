@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -137,7 +138,7 @@ func (h *minimumHistory) checkStop(after *store.Snapshot, t *store.Task) {
 
 func (h *minimumHistory) available(service string) (n int) {
 	s := h.state()
-	for t := range s.TasksByService(storedID(s.ServiceByName(service).GetId())) {
+	for t := range s.TasksByService(id.Of(s.ServiceByName(service).GetId())) {
 		if isAvailable(s, t) {
 			n++
 		}

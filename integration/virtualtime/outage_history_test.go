@@ -133,7 +133,7 @@ func (h *outageHistory) create() {
 		}
 		switch service {
 		case dataService:
-			tpl.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"}}
+			tpl.Container.Mounts = []*modelv1.Mount{cacheMount()} // the history of data has the volumes that wait
 		case exclusiveService:
 			spec.Exclusive = true
 		case workerService:

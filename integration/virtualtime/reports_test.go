@@ -132,6 +132,9 @@ func oldRequest(task []byte) *dispatchv1.SessionRequest {
 	}
 	req.Conditions.Peers = &dispatchv1.PeerReport{Answering: []uint32{7}, Silent: []uint32{1}, Fault: "the port is in use"}
 	req.Conditions.LogDiskFault = &modelv1.LogDiskFault{Cause: modelv1.LogDiskFault_CAUSE_HUNG, Directory: "/var/log/skep", Since: 1}
+	req.Conditions.MisplacedData = []*modelv1.MisplacedData{{Task: task, Filled: "/data", Volume: "db", Target: "/date"}}
+	req.Conditions.Deletions = &dispatchv1.VolumeDeletions{Last: &modelv1.DeletionMark{List: former, Number: 1},
+		Entries: []*dispatchv1.VolumeDeletion{{Name: "web.1-kept-1", Copy: &modelv1.KeptCopy{Service: "web", Slot: 1}, Reason: "it has expired", At: 1}}}
 	for condition := range modelv1.NodeConditionType_name {
 		req.Conditions.Conditions = append(req.Conditions.Conditions, &modelv1.NodeCondition{Type: modelv1.NodeConditionType(condition), Since: 1})
 	}

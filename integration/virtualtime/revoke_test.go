@@ -70,7 +70,7 @@ func (th *thief) session(ctx context.Context, m *host) (func() error, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = s.Send(&dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: th.boot}}})
+	err = s.Send(&dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Session: 1 << 40, Hello: &rpcv1.Hello{Boot: th.boot, FeatureLevel: version.FeatureLevel}}})
 	if err == nil || errors.Is(err, io.EOF) { // otherwise the next read returns the reason
 		_, err = s.Recv()
 	}

@@ -41,7 +41,7 @@ func (sc *sickCase) run(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (i
 	sc.manager.createFrom(spec, tpl)
 	sc.pass(20 * time.Second)
 	t := sc.manager.tasks(spec.GetName(), func(v *taskView) bool { return v.GetTask().GetSlot() <= 1 })[0].GetTask()
-	return storedID(t.GetId()), sc.hostOf(storedID(t.GetNode()))
+	return id.Of(t.GetId()), sc.hostOf(id.Of(t.GetNode()))
 }
 
 // appHosts returns the host of each program of "app" that runs.
@@ -60,11 +60,23 @@ func (sc *sickCase) want(ok bool, otherwise string) {
 	}
 }
 
-func templateWithData() *modelv1.TaskTemplate {
+// unpinnedMount has driver options, so each node has its own copy of the volume.
+func unpinnedMount(source string) *modelv1.Mount {
+	options := map[string]string{"type": "none", "o": "bind", "device": "/srv"}
+	return &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: source, Target: "/data", VolumeOptions: options}
+}
+
+func cacheMount() *modelv1.Mount {
+	return &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data", VolumeOptions: map[string]string{"pin": "false"}}
+}
+
+func templateWith(m *modelv1.Mount) *modelv1.TaskTemplate {
 	tpl := template("app:1")
-	tpl.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"}}
+	tpl.Container.Mounts = []*modelv1.Mount{m}
 	return tpl
 }
+
+func templateWithData() *modelv1.TaskTemplate { return templateWith(unpinnedMount("data")) }
 
 func TestATaskStaysWithItsDataIfTheRuntimeStarts15SecondsAfterABoot(t *testing.T) {
 	withSickCase(t, 2, func(h *sickCase) {
@@ -133,7 +145,7 @@ func TestATaskThatWasNotHealthyYetIsReplacedAfterABootWithoutTheRuntime(t *testi
 func TestATaskWhoseStartTheJournalHasLostIsReplacedAfterABootWithoutTheRuntime(t *testing.T) {
 	withSickCase(t, 2, func(h *sickCase) {
 		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{StartDelay: 40 * time.Second} })
-		_, w := h.run(replicated("app", 1), templateWithData())
+		_, w := h.run(replicated("app", 1), templateWith(cacheMount()))
 		h.want(len(h.appHosts()) == 0, "the program has started before the disk hangs")
 		h.hangIn(w, exectest.Journal)
 		h.pass(40 * time.Second)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -77,7 +78,7 @@ func (h *sickHistory) create() {
 		volume := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: name + "-{{.Task.Slot}}", Target: "/data"}
 		switch name {
 		case "db":
-			tpl.Container.Mounts = []*modelv1.Mount{volume}
+			tpl.Container.Mounts = []*modelv1.Mount{unpinnedMount(volume.GetSource())}
 		case "pinned":
 			h.createPin(h.c.hosts[3], "pinned-1")
 			tpl.Container.Mounts = []*modelv1.Mount{volume}
@@ -229,7 +230,7 @@ func TestAnUpdateWhoseProgramCannotStartLeavesEachServiceRunning(t *testing.T) {
 func TestTheTasksOfAHostThatBootsWithoutItsRuntimeAreReplacedAtOnce(t *testing.T) {
 	withSickHosts(t, 1, func(h *sickHistory) {
 		for _, name := range []string{"exclusive", "api"} {
-			w := h.hostOf(storedID(h.c.hosts[0].tasks(name, isRunning)[0].GetTask().GetNode()))
+			w := h.hostOf(id.Of(h.c.hosts[0].tasks(name, isRunning)[0].GetTask().GetNode()))
 			h.damage(w)
 			h.pass(25 * time.Second)
 			if got := h.c.hosts[0].tasks(name, isRunning); len(got) != int(sickServices[name]) || slices.ContainsFunc(got, on(w)) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // A database often ends when its disk answers again, and the agent ends a program that a repaired containerd has forgotten.
@@ -39,10 +40,10 @@ func TestATaskStaysWithItsDataIfARebootRepairsItsNode(t *testing.T) {
 	})
 }
 
-func TestATaskWithDataWhoseStartARebootInterruptsIsReplacedWithoutTheRuntime(t *testing.T) {
+func TestATaskWithACacheWhoseStartARebootInterruptsIsReplacedWithoutTheRuntime(t *testing.T) {
 	withSickCase(t, 2, func(h *sickCase) {
 		h.setScript(func(exec.Spec) exectest.Script { return exectest.Script{StartDelay: 30 * time.Second} })
-		_, w := h.run(replicated("app", 1), templateWithData())
+		_, w := h.run(replicated("app", 1), templateWith(cacheMount()))
 		h.damage(w)
 		h.pass(10 * time.Minute)
 		if len(h.appHosts()) == 0 {
@@ -54,12 +55,12 @@ func TestATaskWithDataWhoseStartARebootInterruptsIsReplacedWithoutTheRuntime(t *
 	})
 }
 
-func TestADrainMovesATaskWithDataWhoseRuntimeHasEndedBeforeItsStart(t *testing.T) {
+func TestADrainMovesATaskWithACacheWhoseRuntimeHasEndedBeforeItsStart(t *testing.T) {
 	withSickCase(t, 2, func(h *sickCase) {
 		for _, w := range h.workers {
 			w.containers.Hang(exectest.Starts)
 		}
-		_, w := h.run(replicated("app", 1), templateWithData())
+		_, w := h.run(replicated("app", 1), templateWith(cacheMount()))
 		h.sick[w] = true
 		w.containers.SetDown(true)
 		for _, w := range h.workers {
@@ -71,18 +72,20 @@ func TestADrainMovesATaskWithDataWhoseRuntimeHasEndedBeforeItsStart(t *testing.T
 	})
 }
 
-func TestATaskWithALocalVolumeLeavesANodeThatStaysSick(t *testing.T) {
+func TestATaskWithDataWaitsForANodeThatStaysSick(t *testing.T) {
 	for name, fault := range map[string]func(*sickHistory, *host){
 		"disk": func(h *sickHistory, w *host) { h.sick[w] = true; w.containers.Hang(exectest.Writes); h.endPrograms(w) },
 		"boot": (*sickHistory).damage,
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSickHosts(t, 1, func(h *sickHistory) {
-				w := h.hostOf(storedID(h.c.hosts[0].tasks("db", isRunning)[0].GetTask().GetNode()))
+				w := h.hostOf(id.Of(h.c.hosts[0].tasks("db", isRunning)[0].GetTask().GetNode()))
 				fault(h, w)
-				h.pass(75 * time.Second)
-				if got := h.c.hosts[0].tasks("db", isRunning); len(got) != 2 || slices.ContainsFunc(got, on(w)) {
-					h.c.t.Errorf("db does not run completely on the other hosts\n%s", h.traceOf("db"))
+				h.pass(3 * time.Minute) // the rules check that the slot does not start elsewhere
+				h.cure(w)
+				h.pass(time.Minute)
+				if got := h.c.hosts[0].tasks("db", isRunning); len(got) != 2 || !slices.ContainsFunc(got, on(w)) {
+					h.c.t.Errorf("db does not run on its repaired host\n%s", h.traceOf("db"))
 				}
 			})
 		})

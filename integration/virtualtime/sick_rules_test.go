@@ -22,9 +22,6 @@ type sickRules struct {
 	disturbedAt, blindUntil time.Time
 	// wellSince has the time since which a host is neither sick nor drained.
 	wellSince map[*host]time.Time
-	sickFor   map[*host]time.Duration
-	// mayLeave has the slots whose home has been drained, or sick for a minute.
-	mayLeave map[slot]bool
 	// ranAt has the last time at which the program of a task ran, and home the last host on which a slot has served.
 	ranAt map[id.ID]time.Time
 	home  map[slot]*host
@@ -34,7 +31,6 @@ func newSickRules(c *cluster) *sickRules {
 	j := &judge{c: c, reported: make(map[[2]string]bool)}
 	c.observer = j
 	return &sickRules{
-		sickFor: map[*host]time.Duration{}, mayLeave: map[slot]bool{},
 		judge: j, sick: map[*host]bool{}, wellSince: map[*host]time.Time{}, ranAt: map[id.ID]time.Time{}, home: map[slot]*host{}, disturbedAt: time.Now(),
 	}
 }
@@ -71,9 +67,6 @@ func (r *sickRules) pass(d time.Duration) {
 		time.Sleep(500 * time.Millisecond)
 		synctest.Wait()
 		for _, w := range r.c.hosts {
-			if r.sickFor[w] += 500 * time.Millisecond; !r.sick[w] {
-				r.sickFor[w] = 0
-			}
 			if r.sick[w] || w == r.drained {
 				r.wellSince[w] = time.Now()
 			}
@@ -89,6 +82,13 @@ func (r *sickRules) pass(d time.Duration) {
 		r.checkPrograms()
 		r.checkEndedPrograms()
 	}
+}
+
+// hasData reports whether t has a volume that is no cache.
+func hasData(s *store.Snapshot, t *store.Task) bool {
+	return slices.ContainsFunc(s.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		return m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME && m.GetVolumeOptions()["pin"] != "false"
+	})
 }
 
 func writesData(s *store.Snapshot, t *store.Task) bool {
@@ -113,7 +113,7 @@ func (r *sickRules) checkStops(c commit) {
 		succeeded := slotOf(t).has(c.after, serves)
 		r.require(time.Since(r.wellSince[r.hostOf(t.Node)]) < 15*time.Second, "a healthy node loses no task", t)
 		r.require(succeeded || 2*sick <= len(r.c.hosts), "nothing is replaced while most nodes are sick", t)
-		r.require(t.Slot != 0 && len(t.Volumes) == 0, "nothing is replaced that no other node can take", t)
+		r.require(t.Slot != 0 && !hasData(c.after, t), "nothing is replaced that no other node can take", t)
 		if r.programs()[t.ID] != nil && old.Observed == running {
 			r.require(succeeded || t.Run != 0, "a task keeps its traffic until its replacement serves", t)
 			r.require(!writesData(c.after, t), "a task with data stays while its program runs", t)
@@ -123,9 +123,6 @@ func (r *sickRules) checkStops(c commit) {
 
 func (r *sickRules) checkPrograms() {
 	s, writers := r.state(), make(map[slot]bool)
-	for sl, home := range r.home {
-		r.mayLeave[sl] = r.mayLeave[sl] || home == r.drained || r.sickFor[home] > 55*time.Second
-	}
 	for task, w := range r.programs() {
 		t := s.Task(task)
 		if r.ranAt[task] = time.Now(); t == nil || !writesData(s, t) {
@@ -139,11 +136,7 @@ func (r *sickRules) checkPrograms() {
 		}) {
 			continue // it had not served when its successor got a node
 		}
-		if home := r.home[sl]; home != nil && home != w && strings.HasPrefix(sl.name(s), "db") {
-			r.require(r.mayLeave[sl], "a task stays with its data", t)
-		}
-		r.require(len(t.Volumes) == 0 || w == cmp.Or(r.home[sl], w), "a pinned volume waits", t)
-		r.mayLeave[sl] = r.mayLeave[sl] && r.home[sl] == w
+		r.require(!hasData(s, t) || w == cmp.Or(r.home[sl], w), "a task stays with its data", t)
 		r.home[sl] = w
 	}
 }
@@ -162,7 +155,7 @@ func (r *sickRules) checkEndedPrograms() {
 			continue
 		}
 		r.require(sickness.OfTask(s.Node(t.Node).GetStatus(), t.ID).GetProgramEnded(), "an ended program gets no connections after 5 s", t)
-		if replaceable := t.Slot != 0 && len(t.Volumes) == 0 && 2*len(r.sick) < len(r.c.hosts); replaceable && rested {
+		if replaceable := t.Slot != 0 && !hasData(s, t) && 2*len(r.sick) < len(r.c.hosts); replaceable && rested {
 			r.require(served < 80*time.Second, "an ended program is replaced in time", t)
 		}
 	}

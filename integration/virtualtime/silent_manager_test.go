@@ -138,6 +138,9 @@ func TestRemoteClientKeepsItsManager(t *testing.T) {
 			return nil
 		},
 		"during a short pause in a change": func(ctx context.Context, c *cluster, ms []*host, api *ctl.Conn) error {
+			if err := createRemotely(ctx, api, "first"); err != nil { // it reads the feature level, and a read has less patience
+				return err
+			}
 			pause(c, 1500*time.Millisecond, ms[1])
 			return createRemotely(ctx, api, "web")
 		},

@@ -25,8 +25,7 @@ func TestTheIndexOfTheManualListsEachPageOnce(t *testing.T) {
 	}
 	err = fs.WalkDir(docs, ".", func(page string, _ fs.DirEntry, err error) error {
 		isDecision := path.Dir(page) == "dev/decisions" && path.Base(page) != "README.md" // these have an index of their own
-		isPointer := path.Dir(page) == "guides"                                           // to the new place of a page
-		if path.Ext(page) == ".md" && page != "README.md" && !isDecision && !isPointer && entries[page] != 1 {
+		if path.Ext(page) == ".md" && page != "README.md" && !isDecision && entries[page] != 1 {
 			t.Errorf("docs/README.md lists %s %d times, want once", page, entries[page])
 		}
 		return err
@@ -38,7 +37,7 @@ func TestTheIndexOfTheManualListsEachPageOnce(t *testing.T) {
 
 func TestThePagesThatReleasedVersionsPrintExist(t *testing.T) {
 	t.Parallel()
-	for _, page := range []string{"guides/fips.md", "how-to/docker-command.md", "how-to/fips.md", "how-to/portainer.md", "install.md"} {
+	for _, page := range []string{"how-to/docker-command.md", "how-to/fips.md", "how-to/portainer.md", "install.md"} {
 		if _, err := os.Stat(filepath.Join(root, "docs", page)); err != nil {
 			t.Error(err)
 		}

@@ -91,8 +91,7 @@ const ResultVersion = 1
 
 // A Result is the only line that a task prints to standard output, as JSON. Its progress goes to standard error, as text.
 type Result struct {
-	// Version is 0 on a node with version 0.3.0. Its tasks neither write nor read Data, History, Keep, Mismatched and MayHaveCopies,
-	// and they count the same days for all volumes and all swarms, unlike [Expired].
+	// Version is for ctl of version 0.4, which treats a result without it as that of an older node.
 	Version int `json:"version,omitempty"`
 	// Error names the cause of a failure, and Hint the next step.
 	Error string `json:"error,omitempty"`

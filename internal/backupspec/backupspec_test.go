@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,10 +24,10 @@ func TestThePasswordIsThatOfOpenSSL(t *testing.T) {
 	}
 }
 
-func TestOnlyTheImageHasATaskAndNeedsTheFifthLevel(t *testing.T) {
+func TestOnlyTheImageHasATask(t *testing.T) {
 	job := template()
-	if got, level := TaskOf(job), featurelevel.OfTemplate(job); got != save || level != featurelevel.Fifth {
-		t.Errorf("got %+v at level %d, want %+v at level 5", got, level, save)
+	if got := TaskOf(job); got != save {
+		t.Errorf("got %+v, want %+v", got, save)
 	}
 	if job.Container.Image = "restic"; TaskOf(job) != (Task{}) {
 		t.Errorf("got %+v for another image, want none", TaskOf(job))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-project/skep/internal/report"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/internal/wait"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,15 +28,12 @@ const (
 	// Slow is the time after which a call without an answer is reported as a fault, while it continues.
 	Slow = 15 * time.Second
 
-	firstPause = 500 * time.Millisecond
-	lastPause  = 5 * time.Minute
-
 	// maxMessage limits a driver's message in a fault, in bytes. The middle is cut, because the cause is usually last.
 	maxMessage = 400
 )
 
-// NextPause returns the pause before a failed call is repeated. last is the pause before that call, 0 for the first one.
-func NextPause(last time.Duration) time.Duration { return min(max(2*last, firstPause), lastPause) }
+// Backoff has the pauses before a failed call is repeated.
+var Backoff = wait.Backoff{First: 500 * time.Millisecond, Max: 5 * time.Minute}
 
 // Capability returns the capability for all calls about a volume. It is always writable: the agent makes the mount of a
 // container read-only.

@@ -29,7 +29,7 @@ func TestAFaultIsOneShortLineWithoutSecrets(t *testing.T) {
 
 func TestPausesDoubleFromHalfASecondToFiveMinutes(t *testing.T) {
 	for last, want := range map[time.Duration]time.Duration{0: time.Second / 2, time.Second: 2 * time.Second, 4 * time.Minute: 5 * time.Minute} {
-		if got := csicall.NextPause(last); got != want {
+		if got := csicall.Backoff.Next(last); got != want {
 			t.Errorf("after %s: got %s, want %s", last, got, want)
 		}
 	}

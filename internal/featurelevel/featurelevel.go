@@ -10,7 +10,7 @@
 // states the level that its agent needs. The scheduler does not place it on a node with
 // an older agent, which would ignore the new field and report the task as running.
 //
-// A setting declares its level in one place: at its field in the .proto file, as in [(level) = 4]. Clients and managers
+// A setting declares its level in one place: at its field in the .proto file, as in [(level) = 7]. Clients and managers
 // pass each request to [Needs], which reads these options. level.proto describes them.
 //
 // The package reads plain objects and times, and writes nothing.
@@ -20,56 +20,38 @@ import (
 	"iter"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// The feature levels.
+// The feature levels that the program works with. Only manager/store knows what the earlier ones mean.
 const (
-	// First is the level of commit 5b875d3. Programs of this level do not report it.
-	First uint32 = 1
-	// Second is the level of commit dafcc251. It adds the operation that raises the level,
-	// snapshots of format 2, defaults that belong to a revision, placeholders for the platform of
-	// a node, networks, published ports, settings for name resolution, secrets, configs, volumes,
-	// health checks, log drivers, init processes, devices, generic resources, limits for swap
-	// space and exclusive services.
-	Second uint32 = 2
-	// Third is the level of version 0.1 (commits 83f45775 and 2779dd64). It adds checks of changed
-	// volume options, mounts that wait for the node of a pinned volume, the spelling of a service by clients of Docker's API,
-	// the option encrypted of networks, updates of jobs that have run since they were read, version 2 of the defaults of containers,
-	// the removal of gone nodes, and scheduled backups.
-	Third uint32 = 3
-	// Fourth is the level of version 0.2 (commit e8840b57). It adds the roles and memories of tasks, drains with a deadline, teams, logins,
-	// user namespaces, trusted images, identities of services and the schedule for root rotations.
-	Fourth uint32 = 4
-	// Fifth is the level of version 0.3 (commits 6ba5c21e and b260977a). docs/upgrade.md lists what it adds.
-	Fifth uint32 = 5
-	// Sixth is the level of version 0.4 (commit 72de9807). docs/upgrade.md lists what it adds.
-	Sixth uint32 = 6
+	// Floor is the level of the previous release, version 0.4. The program works only with swarms, managers and agents at this level or above.
+	Floor uint32 = 6
+	// Seventh is the level of version 0.5. The changelog lists what it adds.
+	Seventh uint32 = 7
 )
+
+// unstated is the level of a record that has none.
+const unstated uint32 = 1
+
+// FloorVersion is the first version that supports Floor.
+const FloorVersion = "0.4"
 
 // RaiseAfter is how long every manager must have supported a level before the leader
 // raises the cluster to it. In this time an operator can still go back to the previous
 // version.
 const RaiseAfter = 24 * time.Hour
 
-// OfTemplate returns the lowest level at which an agent can run t. It can be higher than the level that a request with t
-// needs, because version 0.1 accepts host-gateway and an empty entrypoint, although its agents cannot run them.
-func OfTemplate(t *modelv1.TaskTemplate) uint32 {
-	if t.GetContainer().GetHealth().GetProbe().GetAllowLoopback() { // only managers read it
-		t = proto.CloneOf(t)
-		t.Container.Health.Probe.AllowLoopback = false
-	}
-	level := Highest(t).Level
-	if FourthLevelSetting(t) != "" {
-		level = max(level, Fourth)
-	}
-	return level
-}
+// OfTemplate returns the lowest level at which an agent can run t. It is at least Floor, because a manager that was downgraded
+// accepts agents below the floor.
+func OfTemplate(t *modelv1.TaskTemplate) uint32 { return max(Floor, Highest(t).Level) }
 
 // OfNode returns the highest level that a node's agent supports.
-func OfNode(d *modelv1.NodeDescription) uint32 { return max(First, d.GetFeatureLevel()) }
+func OfNode(d *modelv1.NodeDescription) uint32 { return max(unstated, d.GetFeatureLevel()) }
+
+// HasSupportedAgent reports whether a node has reported an agent at the floor or above. It is false for a node that has just
+// joined, and for one whose record is from an agent that the managers refuse.
+func HasSupportedAgent(n *modelv1.Node) bool { return OfNode(n.GetDescription()) >= Floor }
 
 // HasOlderAgent reports whether a node has reported an agent that does not support a level.
 func HasOlderAgent(n *modelv1.Node, level uint32) bool {
@@ -77,15 +59,15 @@ func HasOlderAgent(n *modelv1.Node, level uint32) bool {
 }
 
 // OfMember returns the highest level that a manager supports.
-func OfMember(m *modelv1.Member) uint32 { return max(First, m.GetFeatureLevel()) }
+func OfMember(m *modelv1.Member) uint32 { return max(unstated, m.GetFeatureLevel()) }
 
 // OfCluster returns the level of the cluster.
-func OfCluster(c *modelv1.Cluster) uint32 { return max(First, c.GetFeatureLevel()) }
+func OfCluster(c *modelv1.Cluster) uint32 { return max(unstated, c.GetFeatureLevel()) }
 
 // Managers describes the levels that the managers of a cluster support.
 type Managers struct {
 	// Common is the highest level that all managers support. Newest is the highest level
-	// that any of them supports. Both are First without managers.
+	// that any of them supports. Both are 1 without managers.
 	Common, Newest uint32
 	// Since is the log time, in Unix nanoseconds, at which the level of a manager last
 	// changed. All managers have supported Common at least since then.
@@ -103,7 +85,7 @@ func Compare(members iter.Seq[*modelv1.Member]) Managers {
 		}
 		found.Since = max(found.Since, knownSince(m))
 	}
-	found.Common, found.Newest = max(found.Common, First), max(found.Newest, First)
+	found.Common, found.Newest = max(found.Common, unstated), max(found.Newest, unstated)
 	return found
 }
 

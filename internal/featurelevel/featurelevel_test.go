@@ -39,39 +39,15 @@ func TestTheLevelRisesADayAfterTheLastManagerSupportsIt(t *testing.T) {
 	}
 }
 
-func TestATemplateNeedsTheLevelOfItsNewestField(t *testing.T) {
+func TestATemplateNeedsAtLeastTheFloor(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		template *modelv1.TaskTemplate
 		want     uint32
 	}{
-		{nil, First},
-		{&modelv1.TaskTemplate{Force: 3}, First},
-		{&modelv1.TaskTemplate{Defaults: 1}, Second},
-		{&modelv1.TaskTemplate{Defaults: 1, Container: &modelv1.ContainerSpec{NoNewPrivileges: true}}, Second},
-		{&modelv1.TaskTemplate{Defaults: 2}, Third},
-		{&modelv1.TaskTemplate{Defaults: 3}, Sixth},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Command: []string{""}}}, Fourth},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Hosts: []string{"192.0.2.1 host-gateway", "host-gateway:192.0.2.1", ""}}}, First},
-		{&modelv1.TaskTemplate{Defaults: 2, Container: &modelv1.ContainerSpec{Hosts: []string{"host-gateway gw"}}}, Fourth},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Hosts: []string{"gw:host-gateway"}}}, Fourth},
-		{&modelv1.TaskTemplate{Networks: []*modelv1.NetworkMembership{{}}}, Second},
-		{&modelv1.TaskTemplate{HostPorts: []*modelv1.PublishedPort{{}}}, Second},
-		{&modelv1.TaskTemplate{Secrets: []*modelv1.FileReference{{}}}, Second},
-		{&modelv1.TaskTemplate{Configs: []*modelv1.FileReference{{}}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Dns: &modelv1.DNSConfig{}}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{CapAdd: []string{"CAP_NET_ADMIN"}, CapDrop: []string{"ALL"}}}, First},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{CapAdd: []string{"ALL"}}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{BindRecursion: modelv1.BindRecursion_BIND_RECURSION_DISABLED}}}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: &modelv1.HealthCheck{}}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, CheckOptions: true}}}}, Third},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: &modelv1.HealthCheck{Probe: &modelv1.HealthProbe{AllowLoopback: true}}}}, Fifth},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Init: true}}, Second},
-		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Devices: []*modelv1.Device{{}}}}, Second},
-		{&modelv1.TaskTemplate{Reservations: &modelv1.Resources{Generic: map[string]int64{"gpu": 1}}}, Second},
-		{&modelv1.TaskTemplate{Limits: &modelv1.Limits{SwapBytes: -1}}, Second},
-		{&modelv1.TaskTemplate{Limits: &modelv1.Limits{Swappiness: new(uint32)}}, Second},
-		{&modelv1.TaskTemplate{Limits: &modelv1.Limits{MemoryBytes: 1}, Reservations: &modelv1.Resources{MemoryBytes: 1}}, First},
+		{nil, Floor},
+		{&modelv1.TaskTemplate{Defaults: 3}, Floor},
+		{&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{VolumeOptions: map[string]string{"sharing": "all"}}}}}, Seventh},
 	} {
 		if got := OfTemplate(tt.template); got != tt.want {
 			t.Errorf("%v needs %d, want %d", tt.template, got, tt.want)
@@ -79,40 +55,11 @@ func TestATemplateNeedsTheLevelOfItsNewestField(t *testing.T) {
 	}
 }
 
-func TestATemplateNeedsTheLevelOfItsPlaceholders(t *testing.T) {
+func TestOnlyAReportedAgentFromTheFloorOnIsSupported(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]uint32{
-		"":                                  First,
-		"A=.Node.Platform.OS":               First,
-		"A={{.Service.Labels.Platform}}":    First,
-		"A={{.Node.Hostname}}":              First,
-		"A={{.Node.Platform.Architecture}}": Second,
-		"A={{ printf `%s` .Node.Platform.OS }}-{{.Task.Slot}}": Second,
-		"A={{`{{if .Up}}up{{end}}`}}":                          First,
-		"A={{if eq .Task.Slot `1`}}primary{{end}}":             Fourth,
-		"A={{- with .Node.Platform}}{{.OS}}{{end}}":            Fourth,
-	} {
-		for _, c := range []*modelv1.ContainerSpec{
-			{Hostname: text}, {Env: []string{"B=1", text}},
-			{Mounts: []*modelv1.Mount{{Source: text}}}, {Mounts: []*modelv1.Mount{{Target: text}}},
-		} {
-			if got := OfTemplate(&modelv1.TaskTemplate{Container: c}); got != want {
-				t.Errorf("%v needs level %d, want %d", c, got, want)
-			}
-		}
-	}
-}
-
-func TestConditionsNeedTheFourthLevelInVolumesAndLogTags(t *testing.T) {
-	t.Parallel()
-	const text = "{{if .Task.Slot}}a{{end}}"
-	for _, template := range []*modelv1.TaskTemplate{
-		{LogDriver: &modelv1.LogDriver{Tag: text}},
-		{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{VolumeOptions: map[string]string{"o": text}}}}},
-		{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{VolumeLabels: map[string]string{"a": text}}}}},
-	} {
-		if got := OfTemplate(template); got != Fourth {
-			t.Errorf("%v needs level %d, want 4", template, got)
+	for level, want := range map[uint32]bool{0: false, Floor - 1: false, Floor: true, Floor + 1: true} {
+		if got := HasSupportedAgent(&modelv1.Node{Description: &modelv1.NodeDescription{FeatureLevel: level}}); got != want {
+			t.Errorf("level %d: got %v, want %v", level, got, want)
 		}
 	}
 }

@@ -14,14 +14,11 @@ import (
 // A Need is a setting that works only from a feature level on.
 type Need struct {
 	Level uint32
-	// Title names the setting for users. It fits in "TITLE needs feature level 4".
+	// Title names the setting for users. It fits in "TITLE needs feature level 7".
 	Title string
-	// Field is the message and the name of the setting's field, such as "HealthCheck.probe". It is empty if the setting is a
-	// part of a text, such as a placeholder.
-	Field string
 }
 
-// Needs returns the settings in m that need more than the first level, the highest level first. It leaves out ignorable
+// Needs returns the settings in m that need a level above the floor, the highest level first. It leaves out ignorable
 // fields, and does not search messages that have the type of a message in skip.
 func Needs(m proto.Message, skip ...proto.Message) []Need {
 	s := search{skip: skip}
@@ -30,18 +27,12 @@ func Needs(m proto.Message, skip ...proto.Message) []Need {
 	return s.needs
 }
 
-// Highest returns the first result of [Needs], or a need for the first level if there is none.
+// Highest returns the first result of [Needs], or the zero value if there is none.
 func Highest(m proto.Message, skip ...proto.Message) Need {
 	if needs := Needs(m, skip...); len(needs) > 0 {
 		return needs[0]
 	}
-	return Need{Level: First}
-}
-
-// OfField returns the need that the field of m with the given name declares, even if the field is not set or is ignorable.
-// The field must exist.
-func OfField(m proto.Message, name protoreflect.Name) Need {
-	return needOf(m.ProtoReflect().Descriptor().Fields().ByName(name), "")
+	return Need{}
 }
 
 // Declared returns the option "level" of a field, or 0.
@@ -59,7 +50,6 @@ func needOf(f protoreflect.FieldDescriptor, prefix string) Need {
 	return Need{
 		Level: Declared(f),
 		Title: cmp.Or(proto.GetExtension(f.Options(), modelv1.E_Title).(string), "the setting "+prefix+string(f.Name())),
-		Field: string(f.Parent().Name()) + "." + string(f.Name()),
 	}
 }
 
@@ -87,20 +77,14 @@ func (s *search) message(m protoreflect.Message, prefix string) {
 			s.value(f, list.Get(i), prefix)
 		}
 	}
-	switch m := m.Interface().(type) {
-	case *modelv1.TaskTemplate:
-		s.needs = append(s.needs, valueNeeds(m)...)
-	case *modelv1.ClusterSpec:
-		s.needs = append(s.needs, settingNeeds(m)...)
+	if t, ok := m.Interface().(*modelv1.TaskTemplate); ok {
+		s.needs = append(s.needs, valueNeeds(t)...)
 	}
 }
 
 // value adds the needs of one value of f. It does not search maps, because no map in a request contains messages or enums.
 func (s *search) value(f protoreflect.FieldDescriptor, v protoreflect.Value, prefix string) {
-	if statesTheDefault(f, v) {
-		return
-	}
-	if Declared(f) > First {
+	if Declared(f) > Floor {
 		s.add(needOf(f, prefix))
 	}
 	switch {
@@ -109,7 +93,7 @@ func (s *search) value(f protoreflect.FieldDescriptor, v protoreflect.Value, pre
 		s.message(v.Message(), prefix+string(f.Name())+".")
 	case f.Enum() != nil:
 		// The validation of the request refuses a number that the enum does not have.
-		if known := f.Enum().Values().ByNumber(v.Enum()); known != nil && DeclaredByValue(known) > First {
+		if known := f.Enum().Values().ByNumber(v.Enum()); known != nil && DeclaredByValue(known) > Floor {
 			need := needOf(f, prefix)
 			need.Level = DeclaredByValue(known)
 			need.Title = cmp.Or(proto.GetExtension(known.Options(), modelv1.E_ValueTitle).(string), "the value "+string(known.Name()))
@@ -135,7 +119,7 @@ func relevantFields(m protoreflect.MessageDescriptor) (all []protoreflect.FieldD
 	}
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
-		canRaise := Declared(f) > First || f.Message() != nil || f.Enum() != nil
+		canRaise := Declared(f) > Floor || f.Message() != nil || f.Enum() != nil
 		if canRaise && !proto.GetExtension(f.Options(), modelv1.E_Ignorable).(bool) {
 			all = append(all, f)
 		}

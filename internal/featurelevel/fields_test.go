@@ -1,7 +1,6 @@
 package featurelevel
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 
@@ -11,34 +10,22 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestARequestNeedsTheLevelsThatItsFieldsDeclare(t *testing.T) {
+func TestARequestNeedsOnlyLevelsAboveTheFloor(t *testing.T) {
 	t.Parallel()
-	cluster := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_CLUSTER}
-	withContainer := func(c *modelv1.ContainerSpec) proto.Message {
-		return &controlv1.CreateServiceRequest{Template: &modelv1.TaskTemplate{Container: c}}
-	}
+	shared := &modelv1.Mount{VolumeOptions: map[string]string{"sharing": "all"}}
+	template := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{}, shared, shared}}}
 	for name, tt := range map[string]struct {
 		request proto.Message
-		want    []string
+		skip    []proto.Message
+		want    []Need
 	}{
-		"no settings":            {&controlv1.UpdateClusterRequest{Spec: &modelv1.ClusterSpec{Lease: 1}}, nil},
-		"the highest is first":   {&controlv1.UpdateClusterRequest{Spec: &modelv1.ClusterSpec{AutoBalance: true, RootRotation: 1}}, []string{"4 a schedule for root rotations", "2 automatic balancing"}},
-		"a path without a title": {withContainer(&modelv1.ContainerSpec{Init: true}), []string{"2 the setting template.container.init"}},
-		"a value of an enum":     {withContainer(&modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{}, cluster, cluster}}), []string{"5 a cluster volume"}},
-		"a part of a text":       {withContainer(&modelv1.ContainerSpec{CapAdd: []string{"all"}}), []string{"2 adding all capabilities"}},
-		"an ignorable field":     {&controlv1.UpdateNodeRequest{Deadline: new(int64(1))}, nil},
-		"an optional zero":       {&modelv1.Limits{Swappiness: new(uint32)}, []string{"2 the setting swappiness"}},
-		"a reset to defaults":    {&modelv1.ClusterSpec{ServiceCerts: &modelv1.ServiceCertSettings{}}, []string{"4 a setting for the certificates of services"}},
-		"the network of hosts":   {&controlv1.CreateServiceRequest{Networks: []*controlv1.NetworkRef{{Ref: "Host"}}}, nil},
-		"another network":        {&controlv1.CreateServiceRequest{Networks: []*controlv1.NetworkRef{{Ref: "host"}, {Ref: "front"}}}, []string{"2 a network"}},
-		"the default mode":       {&modelv1.ServiceSpec{EndpointMode: modelv1.EndpointMode_ENDPOINT_MODE_VIP}, nil},
+		"a setting of the floor": {request: &controlv1.UpdateServiceRequest{Canaries: 1}},
+		"a part of a text":       {request: &controlv1.CreateServiceRequest{Template: template}, want: []Need{{Seventh, "the volume option sharing"}}},
+		"a skipped message":      {request: &controlv1.CreateServiceRequest{Template: template}, skip: []proto.Message{template}},
+		"an ignorable field":     {request: &controlv1.CreateServiceRequest{Stack: &controlv1.StackContext{Services: []*controlv1.PlannedService{{Template: template}}}}},
 	} {
-		var got []string
-		for _, need := range Needs(tt.request) {
-			got = append(got, fmt.Sprint(need.Level, " ", need.Title))
-		}
-		if !slices.Equal(got, tt.want) {
-			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		if got := Needs(tt.request, tt.skip...); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
 		}
 	}
 }

@@ -1,11 +1,7 @@
 package hostsfile
 
 import (
-	"encoding/pem"
 	"errors"
-	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,7 +21,7 @@ func mirrorOf(t *testing.T, data string) (host, path string, err error) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(data), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	hosts, err := Hosts(t.Context(), "", config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
+	hosts, err := Hosts(t.Context(), config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
 	if err != nil {
 		return "", path, err
 	}
@@ -38,11 +34,12 @@ func TestHostsFileIsUsedOrRejected(t *testing.T) {
 	const good = "server = \"https://registry.test\"\n\n[host.\"https://mirror.test\"]\n  capabilities = [\"pull\", \"resolve\"]\n"
 	for _, v := range textfiletest.Variants(good) {
 		host, path, err := mirrorOf(t, string(v.Data))
+		isPlain := v.Cause == "" && strings.Contains(string(v.Data), "\n") && strings.HasPrefix(strings.TrimSpace(string(v.Data)), "server")
 		switch {
-		case v.Cause == "" && (err != nil || host != "mirror.test"):
+		case isPlain && (err != nil || host != "mirror.test"):
 			t.Errorf("%s: %s, %v; want mirror.test", v.Name, host, err)
-		case v.Cause != "" && (err == nil || !strings.HasPrefix(err.Error(), path+": "+v.Cause)):
-			t.Errorf("%s: %v, want the path and %q", v.Name, err, v.Cause)
+		case !isPlain && (err == nil || !strings.HasPrefix(err.Error(), path+": "+v.Cause) || !strings.Contains(err.Error(), "save it as UTF-8")):
+			t.Errorf("%s: %v, want the path, %q and the advice to save it as UTF-8", v.Name, err, v.Cause)
 		}
 	}
 	for name, tt := range map[string]struct{ data, want string }{
@@ -58,7 +55,7 @@ func TestHostsFileIsUsedOrRejected(t *testing.T) {
 		"a time is wrong":                  {good + "  dial_timeout = \"soon\"\n", "soon"},
 		"a type is wrong":                  {good + "  skip_verify = \"yes\"\n", "line 5: "},
 		"the file is empty":                {"", "the file is empty"},
-		"an error after a byte order mark": {"\ufeff" + good + "x", "line 5: "},
+		"an error with Windows line ends":  {strings.ReplaceAll(good, "\n", "\r\n") + "x", "line 5: "},
 	} {
 		if host, path, err := mirrorOf(t, tt.data); err == nil || !strings.HasPrefix(err.Error(), path+": ") || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %s, %v; want an error with the path and %q", name, host, err, tt.want)
@@ -66,50 +63,5 @@ func TestHostsFileIsUsedOrRejected(t *testing.T) {
 	}
 	if host, _, err := mirrorOf(t, "# no mirrors\n"); err != nil || host != "registry.test" {
 		t.Errorf("a file without hosts: %s, %v; want the registry itself", host, err)
-	}
-}
-
-// TestDecodedHostsFileFindsCertificates reads certificates by relative paths, from the
-// file as it is and as editors save it.
-func TestDecodedHostsFileFindsCertificates(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())
-	server := httptest.NewTLSServer(http.NotFoundHandler())
-	t.Cleanup(server.Close)
-	root := t.TempDir()
-	dir := filepath.Join(root, "registry.test")
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(root, "ca.pem"), ca, 0o600), os.WriteFile(filepath.Join(dir, "ca.pem"), ca, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"ca.pem", "../ca.pem", "./../registry.test/ca.pem", filepath.Join(root, "ca.pem"), "missing.pem"} {
-		for _, v := range textfiletest.Variants(fmt.Sprintf("[host.%q]\n  ca = '%s'\n", server.URL, name)) {
-			if v.Cause != "" {
-				continue
-			}
-			if err := os.WriteFile(filepath.Join(dir, Name), v.Data, 0o600); err != nil {
-				t.Fatal(err)
-			}
-			hosts, err := Hosts(t.Context(), "", config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
-			if name == "missing.pem" {
-				if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", filepath.Join(dir, name))) {
-					t.Errorf("%s, %s: %v; want an error with its path", v.Name, name, err)
-				}
-				continue
-			}
-			if err != nil {
-				t.Errorf("%s, %s: %v", v.Name, name, err)
-				continue
-			}
-			resp, err := hosts[0].Client.Get(server.URL)
-			if err != nil {
-				t.Errorf("%s, %s: %v; want a trusted certificate", v.Name, name, err)
-				continue
-			}
-			resp.Body.Close()
-			hosts[0].Client.CloseIdleConnections()
-		}
-	}
-	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) > 0 {
-		t.Errorf("temporary files left: %v, %v; want none", left, err)
 	}
 }

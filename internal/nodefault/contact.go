@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -46,11 +47,12 @@ var contactRows = []*Row{
 	},
 	{
 		Code: NoContact, Severity: Info, Name: "no contact", Contact: true, Effect: NoNewTasks,
-		Meaning: "The agent has lost its connection. It reconnects, or the node is soon down.",
-		applies: func(in Input) bool { return !isReady(in) && in.status().GetLostSince() != 0 },
+		Meaning:       "The agent has lost its connection. It reconnects, or the node is soon down.",
+		applies:       func(in Input) bool { return !isReady(in) && in.status().GetLostSince() != 0 },
+		isConsequence: isTooOld,
 		describe: func(in Input) Details {
 			silence := in.now().Sub(time.Unix(0, in.status().GetLostSince()))
-			return inDaemonLog("no contact for "+duration(silence), in.status().GetMessage(), lastAddress(in), LeaseLeft(in.status(), in.Lease, in.now()))
+			return inDaemonLog("no contact for "+duration(silence), in.status().GetMessage(), lastAddress(in), LeaseLeft(in.Node, in.Lease, in.now()))
 		},
 	},
 	{
@@ -87,11 +89,12 @@ func lastAddress(in Input) string {
 }
 
 // LeaseLeft returns the line of evidence that says when the managers replace the tasks of a silent node. now is log time.
-// Without a lease it returns "".
-func LeaseLeft(status *modelv1.NodeStatus, lease time.Duration, now time.Time) string {
-	if lease == 0 {
+// It returns "" without a lease, and for a node below the floor, whose tasks the managers do not replace.
+func LeaseLeft(n *modelv1.Node, lease time.Duration, now time.Time) string {
+	if lease == 0 || featurelevel.HasOlderAgent(n, featurelevel.Floor) {
 		return ""
 	}
+	status := n.GetStatus()
 	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
 		lease = max(lease, clusterspec.RestartLease)
 	}

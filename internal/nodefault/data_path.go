@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -91,7 +92,7 @@ func lostPeersText(fault *modelv1.DataPathFault) string {
 func lostPeers(fault *modelv1.DataPathFault, separator string) string {
 	var names []string
 	for _, peer := range fault.GetLostPeers() {
-		names = append(names, cmp.Or(peer.GetHostname(), idOf(peer.GetNode()).Short()))
+		names = append(names, cmp.Or(peer.GetHostname(), id.Of(peer.GetNode()).Short()))
 	}
 	return strings.Join(names, separator)
 }

@@ -76,7 +76,7 @@ func (f Fault) Sentence() string { return f.Node + ": " + f.Text }
 
 // Of returns the faults of a node, the likeliest cause first.
 func Of(in Input) (faults []Fault) {
-	nodeID := idOf(in.Node.GetId()).String()
+	nodeID := id.Of(in.Node.GetId()).String()
 	name := cmp.Or(in.Node.GetSpec().GetName(), in.Node.GetDescription().GetHostname(), nodeID)
 	in.Ref = cmp.Or(in.Ref, shell.NodeRef(name, nodeID))
 	for _, row := range table {
@@ -132,10 +132,4 @@ func (s Swarm) NameOf(node id.ID) string {
 		return node.Short()
 	}
 	return cmp.Or(s.NodeName(node), node.Short())
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -36,7 +36,7 @@ type Effect int
 const (
 	NoEffect Effect = iota
 	NoNewTasks
-	// OnlyTasksWithData means that the node gets only tasks that cannot run elsewhere, because the node has their data.
+	// OnlyTasksWithData means that the node gets no new tasks. If it only lacks disk space, it gets those whose data it has.
 	OnlyTasksWithData
 	NoTasksWithNetworks
 	// LastChoiceWithNetworks means that the node gets a task that exchanges packets with other nodes only if no other node can take it.
@@ -54,7 +54,7 @@ func (e Effect) String() string {
 	return [...]string{
 		NoEffect:                 "all",
 		NoNewTasks:               "none",
-		OnlyTasksWithData:        "only if the node has their data",
+		OnlyTasksWithData:        "none, but a node that only lacks disk space gets those whose data it has",
 		NoTasksWithNetworks:      "only without networks",
 		LastChoiceWithNetworks:   "with shared networks or published ports, only if no other node can take them",
 		SecondChoiceWithNetworks: "with shared networks or published ports, only if no node without this fault can take them",

@@ -12,6 +12,7 @@ const (
 	WrongClock      Code = "wrong_clock"
 	CertificateLate Code = "certificate_late"
 	OlderVersion    Code = "older_version"
+	VersionTooOld   Code = "version_too_old"
 )
 
 var upkeepRows = []*Row{
@@ -39,8 +40,9 @@ var upkeepRows = []*Row{
 	},
 	{
 		Code: OlderVersion, Severity: Info, Name: "older version", Effect: NoNewerTasks,
-		Meaning: "The agent does not support the feature level of the swarm.",
-		applies: func(in Input) bool { return featurelevel.HasOlderAgent(in.Node, in.FeatureLevel) },
+		Meaning:       "The agent does not support the feature level of the swarm.",
+		applies:       func(in Input) bool { return featurelevel.HasOlderAgent(in.Node, in.FeatureLevel) },
+		isConsequence: isTooOld,
 		describe: func(in Input) Details {
 			return Details{
 				Text:     fmt.Sprintf("it runs an older version, and gets no tasks that need feature level %d", in.FeatureLevel),
@@ -48,4 +50,25 @@ var upkeepRows = []*Row{
 			}
 		},
 	},
+	{
+		Code: VersionTooOld, Severity: Critical, Name: "version too old", Effect: NoNewTasks, whileDown: true,
+		Refusal: Refusal{"has a version that is too old", "have a version that is too old"},
+		Meaning: "The managers refuse the agent, because it is older than the previous release. Its containers can still run, so the node does not become down.",
+		applies: isTooOld,
+		describe: func(in Input) Details {
+			return Details{
+				Text: fmt.Sprintf("the managers refuse its version %s, and cannot see or change its containers", in.Node.GetDescription().GetVersion()),
+				Evidence: []string{
+					"only the containers of exclusive services stop there; install the managers' version on its host",
+					"if the host is gone for good, remove the node: ctl node rm --force " + in.Ref,
+				},
+				Command: "sh install.sh", OnHost: true,
+			}
+		},
+	},
+}
+
+// isTooOld leaves out a node that is ready, because a manager with the previous version still serves such a node.
+func isTooOld(in Input) bool {
+	return !isReady(in) && featurelevel.HasOlderAgent(in.Node, featurelevel.Floor)
 }

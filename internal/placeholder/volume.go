@@ -19,10 +19,10 @@ type PinnedVolume struct {
 
 // PinnedVolumes returns the pinned volumes of a task with this template, in the order of its mounts. The
 // managers need their names and labels before they choose a node. So these can contain placeholders for the
-// service and the slot, but not for the node or the task.
+// service and the slot, but not for the node or the task. A volume that is pinned by default gets only the labels that are known.
 func PinnedVolumes(t *modelv1.TaskTemplate, service *modelv1.Service, slot uint64) (out []PinnedVolume, err error) {
 	for _, m := range t.GetContainer().GetMounts() {
-		if !volumespec.IsPinned(m) {
+		if !volumespec.Pins(service, m) {
 			continue
 		}
 		name, err := VolumeName(m, service, slot)
@@ -31,9 +31,13 @@ func PinnedVolumes(t *modelv1.TaskTemplate, service *modelv1.Service, slot uint6
 		}
 		labels := maps.Clone(m.GetVolumeLabels())
 		for key, text := range labels {
-			if labels[key], err = expand(text, slotValues(service, slot)); err != nil {
+			if labels[key], err = expand(text, slotValues(service, slot)); err == nil {
+				continue
+			}
+			if volumespec.IsPinned(m) {
 				return nil, fmt.Errorf("the labels of a pinned volume can contain .Service and .Task.Slot: %w", err)
 			}
+			delete(labels, key)
 		}
 		if !slices.ContainsFunc(out, func(v PinnedVolume) bool { return v.Name == name }) {
 			out = append(out, PinnedVolume{Name: name, Labels: labels})

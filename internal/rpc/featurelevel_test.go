@@ -4,6 +4,7 @@ import (
 	"context"
 	"path"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // olderManager accepts every request, as a manager does that ignores the fields that it does not know.
@@ -31,27 +33,30 @@ func (m *olderManager) Invoke(_ context.Context, method string, _, resp any, _ .
 func TestARequestAboveTheLevelOfTheSwarmIsNotSent(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		level    uint32
-		canaries uint64
-		calls    []string
+		level   uint32
+		sharing string
+		calls   []string
 	}{
-		{4, 0, []string{"UpdateService"}},
-		{4, 1, []string{"GetCluster"}},
-		{5, 1, []string{"GetCluster", "UpdateService"}},
+		{5, "", []string{"GetCluster"}},
+		{6, "", []string{"GetCluster", "UpdateService"}},
+		{6, "all", []string{"GetCluster"}},
+		{7, "all", []string{"GetCluster", "UpdateService"}},
 	} {
 		m := &olderManager{level: tt.level}
-		_, err := controlv1.NewControlClient(WithLevelCheck(m)).UpdateService(t.Context(), &controlv1.UpdateServiceRequest{Canaries: tt.canaries})
-		refused := errdefs.IsFailedPrecondition(err) && HintOf(err) == FeatureLevelHint
+		mount := &modelv1.Mount{VolumeOptions: map[string]string{"sharing": tt.sharing}}
+		template := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{mount}}}
+		_, err := controlv1.NewControlClient(WithLevelCheck(m)).UpdateService(t.Context(), &controlv1.UpdateServiceRequest{Template: template, Canaries: 1})
+		refused := errdefs.IsFailedPrecondition(err) && strings.Contains(HintOf(err), "--feature-level latest")
 		if !slices.Equal(m.calls, tt.calls) || refused == slices.Contains(tt.calls, "UpdateService") {
-			t.Errorf("%d canaries at level %d: calls %q and error %v, want the calls %q", tt.canaries, tt.level, m.calls, err, tt.calls)
+			t.Errorf("sharing %q at level %d: calls %q and error %v, want the calls %q", tt.sharing, tt.level, m.calls, err, tt.calls)
 		}
 	}
 }
 
-func TestAUserWhoMayNotReadTheLevelSendsNoSettingAfterTheFifth(t *testing.T) {
+func TestAUserWhoMayNotReadTheLevelSendsNoSettingAboveTheFloor(t *testing.T) {
 	t.Parallel()
 	denied := func() (uint32, error) { return 0, errdefs.ErrPermissionDenied }
-	for level, sent := range map[uint32]bool{featurelevel.Fifth: true, featurelevel.Sixth: false} {
+	for level, sent := range map[uint32]bool{0: true, featurelevel.Floor: true, featurelevel.Floor + 1: false} {
 		if err := CheckLevel(featurelevel.Need{Level: level}, denied); (err == nil) != sent {
 			t.Errorf("a setting of level %d: got %v, want it sent: %v", level, err, sent)
 		}

@@ -78,7 +78,9 @@ func (s *Server) callLeader(ctx context.Context, c *call, req proto.Message, nex
 func (s *Server) tryLeader(ctx, election context.Context, c *call, req proto.Message, next grpc.UnaryHandler) (resp any, repeat bool, err error) {
 	leader := c.managerSide.leader
 	if leader.IsLeader() {
-		resp, err := next(ctx, req)
+		if err = refuseUnknown(c.method.name, req); err == nil {
+			resp, err = next(ctx, req)
+		}
 		if errdefs.IsUnknown(err) && RefusalOf(err) == nil {
 			err = Refuse(err, "", &rpcv1.Unknown{}) // without the detail, clients would treat the error as a definite failure
 		}

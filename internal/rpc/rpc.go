@@ -4,8 +4,9 @@
 // Its interceptors identify the caller by the key of its certificate, or by the user id
 // of the process at the other end of the socket. They check the policy that the .proto
 // file states for the method and ask the manager's Authorizer for the caller's live
-// record. They set deadlines, forward calls to the leader, and convert errors to gRPC
-// status codes. The package does not depend on what a method does.
+// record. They set deadlines, forward calls to the leader, refuse changes with unknown
+// fields, and convert errors to gRPC status codes. The package does not depend on what a
+// method does.
 //
 // Invariant: a method without a policy is never served, and the caller's identity never
 // comes from the body of a request.

@@ -43,8 +43,6 @@ type Task struct {
 	// Kept is true if the node is Down, and the task can continue when it returns. Movable is true if another node may take the slot
 	// of such a task, because it is neither pinned nor global.
 	Kept, Movable bool
-	// LacksData is true if the task is to replace a kept one, and mounts local volumes.
-	LacksData bool
 	// SilentSince is the time of the last heartbeat of the node, if the node is Unknown and a successor may be prepared for its loss.
 	// Otherwise it is 0.
 	SilentSince int64

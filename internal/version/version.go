@@ -66,4 +66,4 @@ func commitOf(moduleVersion string, settings map[string]string) string {
 // FeatureLevel is the highest feature level that this binary supports (see
 // internal/featurelevel). A release increases it by one if it writes data that older
 // versions cannot read.
-const FeatureLevel uint32 = 6
+const FeatureLevel uint32 = 7

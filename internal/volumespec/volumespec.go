@@ -15,10 +15,16 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// PinOption is the volume option that binds a volume to the node of its first task.
-const PinOption = "pin"
+// These volume options are for the managers, not for the driver.
+const (
+	// PinOption binds a volume to the node of its first task if it is true, and marks a cache if it is false.
+	PinOption = "pin"
+	// SharingOption lets several tasks of one program write a volume. Its only value is sharingAll.
+	SharingOption = "sharing"
+	sharingAll    = "all"
+)
 
-// IsPinned reports whether m is the mount of a pinned volume.
+// IsPinned reports whether m has the option pin=true. [Pins] also knows the default.
 func IsPinned(m *modelv1.Mount) bool {
 	pinned, _ := parsePin(m.GetVolumeOptions()[PinOption])
 	return pinned && m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME
@@ -39,6 +45,7 @@ func parsePin(text string) (pinned, valid bool) {
 func DriverOptions(m *modelv1.Mount) map[string]string {
 	out := maps.Clone(m.GetVolumeOptions())
 	delete(out, PinOption)
+	delete(out, SharingOption)
 	return out
 }
 
@@ -100,13 +107,19 @@ func ValidateDriver(driver string, options map[string]string) error {
 			}
 			continue
 		}
+		if key == SharingOption {
+			if options[key] != sharingAll {
+				errs = append(errs, fmt.Errorf("volume option sharing=%.60s: want %s", options[key], sharingAll))
+			}
+			continue
+		}
 		if key == "size" { // Docker accepts it on file systems with quotas
 			errs = append(errs, errors.New("volume option size is not supported: mount a file system of that size with the options type and device"))
 			continue
 		}
 		needs, known := requiredWith[key]
 		if !known {
-			errs = append(errs, fmt.Errorf("volume option %.60q is not supported: want type, device, o or pin", key))
+			errs = append(errs, fmt.Errorf("volume option %.60q is not supported: want type, device, o, pin or sharing", key))
 			continue
 		}
 		for _, other := range needs {

@@ -85,7 +85,7 @@ func (c *checker) authority() {
 	}
 	c.require(ca.CheckValidity(root, c.now) == nil, "the root is valid from %s to %s, but the local time is %s",
 		root.NotBefore.UTC().Format(time.RFC3339), root.NotAfter.UTC().Format(time.RFC3339), c.now.UTC().Format(time.RFC3339))
-	c.require(cluster.GetRoot().GetGiven() || strings.Join(root.Subject.Organization, "") == asID(cluster.GetId()).String(), "the root belongs to another cluster, %s", root.Subject)
+	c.require(cluster.GetRoot().GetGiven() || strings.Join(root.Subject.Organization, "") == id.Of(cluster.GetId()).String(), "the root belongs to another cluster, %s", root.Subject)
 	if len(cluster.GetRoot().GetExternal()) > 0 {
 		c.require(len(cluster.GetRoot().GetKey()) == 0, "the state contains the root's key, although an external CA holds it")
 		return
@@ -109,7 +109,7 @@ func signs(key []byte, cert *x509.Certificate) bool {
 
 func (c *checker) nodes() {
 	for n := range c.snap.Nodes() {
-		x := asID(n.GetId())
+		x := id.Of(n.GetId())
 		c.require(!x.IsZero(), "a node has no id")
 		c.checkVersions("node "+x.Short(), n.GetMeta())
 		c.require(n.GetRole() != 0 && n.GetSpec().GetRole() != 0, "node %s has no role", x.Short())
@@ -140,7 +140,7 @@ func (c *checker) members() {
 	managers := 0
 	for m := range c.snap.Members() {
 		managers++
-		x := asID(m.GetNode())
+		x := id.Of(m.GetNode())
 		c.checkVersions(fmt.Sprintf("member %x", m.GetRaftId()), m.GetMeta())
 		c.require(c.snap.Node(x) != nil, "manager %x is on node %s, which does not exist", m.GetRaftId(), x.Short())
 		c.require(m.GetAddress() != "", "manager %x has no address", m.GetRaftId())
@@ -150,7 +150,7 @@ func (c *checker) members() {
 
 func (c *checker) services() {
 	for svc := range c.snap.Services() {
-		x, name := asID(svc.GetId()), svc.GetSpec().GetName()
+		x, name := id.Of(svc.GetId()), svc.GetSpec().GetName()
 		c.require(!x.IsZero() && name != "", "service %s has no name", x.Short())
 		c.checkVersions("service "+name, svc.GetMeta())
 		c.require(svc.GetSpec().GetMode() != nil, "service %s is neither replicated nor global", name)
@@ -170,7 +170,7 @@ func (c *checker) services() {
 
 func (c *checker) revisions() {
 	for r := range c.snap.AllRevisions() {
-		x := asID(r.GetService())
+		x := id.Of(r.GetService())
 		svc := c.snap.Service(x)
 		c.checkVersions(fmt.Sprintf("revision %d of service %s", r.GetNumber(), x.Short()), r.GetMeta())
 		c.require(svc != nil, "revision %d belongs to service %s, which does not exist", r.GetNumber(), x.Short())
@@ -194,7 +194,7 @@ func (c *checker) tasks() {
 
 func (c *checker) networks() {
 	for n := range c.snap.Networks() {
-		x, name := asID(n.GetId()), n.GetSpec().GetName()
+		x, name := id.Of(n.GetId()), n.GetSpec().GetName()
 		c.require(!x.IsZero() && name != "", "network %s has no name", x.Short())
 		c.checkVersions("network "+name, n.GetMeta())
 		c.require(len(n.GetSubnets()) > 0, "network %s has no subnet", name)
@@ -214,14 +214,14 @@ var fileClaims = map[modelv1.FileKind]string{
 func (c *checker) files() {
 	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
 		for f := range c.snap.Files(kind) {
-			x, name := asID(f.GetId()), f.GetSpec().GetName()
+			x, name := id.Of(f.GetId()), f.GetSpec().GetName()
 			c.require(!x.IsZero() && name != "", "secret or config %s has no name", x.Short())
 			c.checkVersions("secret or config "+name, f.GetMeta())
 			c.require(len(f.GetData()) > 0, "secret or config %s has no data", name)
 			switch {
 			case f.GetRemoving(): // another one may already use the name
 			case len(f.GetReplaces()) > 0:
-				c.checkClaim(store.ClaimRotation, asID(f.GetReplaces()).String(), x)
+				c.checkClaim(store.ClaimRotation, id.Of(f.GetReplaces()).String(), x)
 			default:
 				c.checkClaim(fileClaims[kind], name, x)
 			}
@@ -234,7 +234,7 @@ func (c *checker) teams() {
 	for t := range c.snap.Teams() {
 		c.checkVersions("team "+t.GetSpec().GetName(), t.GetMeta())
 		for _, stack := range t.GetSpec().GetStacks() {
-			c.checkClaim(store.ClaimTeamStack, stack, asID(t.GetId()))
+			c.checkClaim(store.ClaimTeamStack, stack, id.Of(t.GetId()))
 		}
 	}
 }
@@ -243,7 +243,7 @@ func (c *checker) teams() {
 func (c *checker) issuers() {
 	for i := range c.snap.Issuers() {
 		c.checkVersions("issuer "+i.GetSpec().GetName(), i.GetMeta())
-		c.checkClaim(store.ClaimIssuerName, i.GetSpec().GetName(), asID(i.GetId()))
+		c.checkClaim(store.ClaimIssuerName, i.GetSpec().GetName(), id.Of(i.GetId()))
 	}
 	for u := range c.snap.Logins() {
 		c.require(c.snap.HasRules(u.GetLogin()), "user %s has logged in by a rule that does not exist", u.GetName())
@@ -262,7 +262,7 @@ func overlaps(n *modelv1.Network, text string) bool {
 // claims checks that the owner of each claim exists and has the claimed value.
 func (c *checker) claims() {
 	for cl := range c.snap.Claims() {
-		owner := asID(cl.GetOwner())
+		owner := id.Of(cl.GetOwner())
 		switch cl.GetKind() {
 		case store.ClaimServiceName:
 			svc := c.snap.Service(owner)
@@ -287,7 +287,7 @@ func (c *checker) claims() {
 				"the %s %q belongs to %s, which does not exist or has another name", strings.ReplaceAll(cl.GetKind(), "-", " "), cl.GetKey(), owner.Short())
 		case store.ClaimRotation:
 			next := c.snap.File(owner)
-			c.require(next != nil && asID(next.GetReplaces()).String() == cl.GetKey(), "secret or config %s is replaced by %s, which does not exist or replaces another one", cl.GetKey(), owner.Short())
+			c.require(next != nil && id.Of(next.GetReplaces()).String() == cl.GetKey(), "secret or config %s is replaced by %s, which does not exist or replaces another one", cl.GetKey(), owner.Short())
 		case store.InUse(store.KindNetwork), store.InUse(store.KindSecret), store.InUse(store.KindConfig):
 			used, _, _ := strings.Cut(cl.GetKey(), "/")
 			x, err := id.Parse(used)

@@ -39,7 +39,7 @@ func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (s
 	if err != nil {
 		return 0, err
 	}
-	if output, err := c.run(ctx, name, file); err != nil {
+	if output, err := c.run(ctx, name.String(), file); err != nil {
 		if ctx.Err() == nil {
 			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), output.Attr())
 		}
@@ -48,7 +48,7 @@ func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (s
 		}
 		return 0, fmt.Errorf("backup command: %w", err)
 	}
-	c.Log.LogAttrs(ctx, slog.LevelInfo, "scheduled backup saved", slog.String("name", name), slog.Int("bytes", len(file)))
+	c.Log.LogAttrs(ctx, slog.LevelInfo, "scheduled backup saved", slog.String("name", name.String()), slog.Int("bytes", len(file)))
 	return uint64(len(file)), nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	backupv1 "github.com/skep-project/skep/proto/skep/backup/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -74,7 +75,7 @@ func (im *Image) Preview() Preview {
 		}
 	}
 	for n := range snap.Nodes() {
-		m := snap.MemberByNode(asID(n.GetId()))
+		m := snap.MemberByNode(id.Of(n.GetId()))
 		if store.IsWitness(m) {
 			m = nil
 		}
@@ -90,7 +91,7 @@ func (im *Image) Preview() Preview {
 		p.Services = append(p.Services, ServiceView{
 			ID: svc.GetId(), Name: svc.GetSpec().GetName(), Spec: svc.GetSpec(),
 			Replicas: max(svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions()),
-			Image:    snap.Revision(asID(svc.GetId()), max(svc.GetCurrent(), svc.GetTarget())).GetTemplate().GetContainer().GetImage(), Running: running[string(svc.GetId())],
+			Image:    snap.Revision(id.Of(svc.GetId()), max(svc.GetCurrent(), svc.GetTarget())).GetTemplate().GetContainer().GetImage(), Running: running[string(svc.GetId())],
 		})
 	}
 	slices.SortFunc(p.Services, func(a, b ServiceView) int { return strings.Compare(a.Name, b.Name) })

@@ -37,7 +37,7 @@ type Image struct {
 }
 
 // Cluster returns the id of the cluster.
-func (im *Image) Cluster() id.ID { return asID(im.Manifest.GetCluster()) }
+func (im *Image) Cluster() id.ID { return id.Of(im.Manifest.GetCluster()) }
 
 // Read reads a complete backup and verifies its hashes. It does not check the consistency
 // of the objects; see Check. It wraps errors of r.
@@ -159,7 +159,7 @@ func (im *Image) checkManifest() error {
 	switch {
 	case c == nil:
 		return fmt.Errorf("%w: it contains no cluster", ErrDamaged)
-	case asID(c.GetId()).IsZero() || asID(c.GetHistory()).IsZero():
+	case id.Of(c.GetId()).IsZero() || id.Of(c.GetHistory()).IsZero():
 		return fmt.Errorf("%w: its cluster has no id or no history", ErrDamaged)
 	case !bytes.Equal(c.GetId(), m.GetCluster()) || !bytes.Equal(c.GetHistory(), m.GetHistory()):
 		return fmt.Errorf("%w: its manifest has cluster %x, history %x, its state has cluster %x, history %x",
@@ -170,12 +170,4 @@ func (im *Image) checkManifest() error {
 		return fmt.Errorf("%w: its manifest has %v, its state has %v", ErrDamaged, m.GetCounts(), counts(snap))
 	}
 	return nil
-}
-
-func asID(b []byte) id.ID {
-	x, err := id.FromBytes(b)
-	if err != nil {
-		return id.ID{}
-	}
-	return x
 }

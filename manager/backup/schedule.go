@@ -16,16 +16,13 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
-	// After a failed attempt the leader waits firstRetry. Each further failure doubles the time, up to lastRetry or the
-	// interval of the schedule.
-	firstRetry = time.Minute
-	lastRetry  = time.Hour
 	// longRotation is the time after which a root rotation that still waits gets a backup. The nodes already have certificates of the
 	// next root, and an absent one can delay the end for weeks.
 	longRotation = 15 * time.Minute
@@ -34,6 +31,9 @@ const (
 	// maxReason limits the stored reason why one manager has failed, in bytes.
 	maxReason = 300
 )
+
+// backoff has the pauses of the leader after failed attempts. The interval of the schedule also limits them.
+var backoff = wait.Backoff{First: time.Minute, Max: time.Hour}
 
 // A Scheduler lets the managers save backups by the schedule of the cluster. Every exported field is required.
 type Scheduler struct {
@@ -124,7 +124,7 @@ func isDue(snap *store.Snapshot, b *modelv1.BackupStatus) bool {
 	case every == 0:
 		return false
 	case b.GetFailures() > 0:
-		pause := min(firstRetry<<min(b.GetFailures()-1, 10), lastRetry, every)
+		pause := min(backoff.After(int(b.GetFailures())), every)
 		return b.GetFailedAt() < loginAt || now.Sub(time.Unix(0, b.GetFailedAt())) >= pause
 	}
 	// A backup from before a rotation restores a root that the nodes do not trust any more.

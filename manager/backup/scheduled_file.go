@@ -49,28 +49,28 @@ func ParseName(file string) (n Name, ok bool) {
 }
 
 // encrypt returns the file of a scheduled backup, and its name.
-func encrypt(snap *store.Snapshot, about About) (name string, data []byte, err error) {
+func encrypt(snap *store.Snapshot, about About) (name Name, data []byte, err error) {
 	if snap.Cluster().GetFips() {
-		return "", nil, errors.New("the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved")
+		return Name{}, nil, errors.New("the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved")
 	}
 	cluster, err := id.FromBytes(snap.Cluster().GetId())
 	if err != nil {
-		return "", nil, fmt.Errorf("cluster: %w", err)
+		return Name{}, nil, fmt.Errorf("cluster: %w", err)
 	}
 	lock, err := seal.ToKeys(snap.Cluster().GetSpec().GetBackup().GetRecipients()...)
 	if err != nil {
-		return "", nil, err
+		return Name{}, nil, err
 	}
 	var file bytes.Buffer
 	w, err := lock.Encrypt(&file)
 	if err != nil {
-		return "", nil, err
+		return Name{}, nil, err
 	}
 	if _, err := Write(w, snap, about); err != nil {
-		return "", nil, err
+		return Name{}, nil, err
 	}
 	if err := w.Close(); err != nil {
-		return "", nil, err
+		return Name{}, nil, err
 	}
-	return Name{cluster.Short(), about.At}.String(), file.Bytes(), nil
+	return Name{cluster.Short(), about.At}, file.Bytes(), nil
 }

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,7 +70,7 @@ func setLogin(t *testing.T, db *store.DB, data string) {
 	})
 }
 
-var upload = backup.Upload{Timeout: time.Minute, Log: slog.New(slog.DiscardHandler)}
+var upload = backup.Upload{Timeout: time.Minute, Listed: &backup.Listed{}, Log: slog.New(slog.DiscardHandler)}
 
 func TestTheBucketGetsABackupThatOnlyItsRecipientsRead(t *testing.T) {
 	t.Parallel()
@@ -110,6 +112,45 @@ func TestAnUploadThatStoresNoBackupFails(t *testing.T) {
 	}
 }
 
+func TestTwoBackupsOfOneSecondAreBothKept(t *testing.T) {
+	t.Parallel()
+	bucket, at := s3test.Start(t), time.Date(2026, 3, 1, 12, 0, 5, 0, time.UTC)
+	snap := swarmWithBucket(t, bucket.Location, newIdentity(t).Recipient().String()).Snapshot()
+	first, second := backup.Name{Swarm: id.ID{9}.Short(), At: at}.String(), backup.Name{Swarm: id.ID{9}.Short(), At: at.Add(time.Second)}.String()
+	bucket.Put(first, []byte("first"))
+	size, err := upload.Save(t.Context(), snap, backup.About{At: at})
+	if files := bucket.Files(); err != nil || string(files[first]) != "first" || uint64(len(files[second])) != size {
+		t.Errorf("got %v, and files of %d and %d bytes; want 5 and %d", err, len(files[first]), len(files[second]), size)
+	}
+}
+
+func TestUploadsListTheBucketUntilOneIsFoundThere(t *testing.T) {
+	t.Parallel()
+	var lists atomic.Int32
+	bucket := s3test.StartBehind(t, func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		if r.Method == http.MethodGet && !r.URL.Query().Has("continuation-token") && lists.Add(1) <= 2 {
+			s3test.Refuse(w, http.StatusNotFound, "NoSuchKey") // as with the bucket in the host name
+			return
+		}
+		next(w, r)
+	})
+	db := swarmWithBucket(t, bucket.Location, newIdentity(t).Recipient().String())
+	u := backup.Upload{Timeout: time.Minute, Listed: &backup.Listed{}, Log: upload.Log}
+	const notFound = "upload: a restore would not find the backup: the store answers 404 NoSuchKey"
+	for i, step := range []struct {
+		hasNewLogin bool
+		want        string
+		lists       int32
+	}{{false, notFound, 1}, {false, notFound, 2}, {false, "<nil>", 3}, {false, "<nil>", 3}, {true, "<nil>", 4}} {
+		if step.hasNewLogin {
+			setLogin(t, db, s3test.Login)
+		}
+		if _, err := u.Save(t.Context(), db.Snapshot(), backup.About{}); fmt.Sprint(err) != step.want || lists.Load() != step.lists {
+			t.Fatalf("upload %d: got %v after %d lists, want %s after %d", i, err, lists.Load(), step.want, step.lists)
+		}
+	}
+}
+
 func TestAnUploadToASilentStoreEnds(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
@@ -118,7 +159,7 @@ func TestAnUploadToASilentStoreEnds(t *testing.T) {
 	}
 	defer silent.Close()
 	snap := swarmWithBucket(t, "s3:http://"+silent.Addr().String()+"/bucket", newIdentity(t).Recipient().String()).Snapshot()
-	_, err = backup.Upload{Timeout: 100 * time.Millisecond, Log: upload.Log}.Save(t.Context(), snap, backup.About{})
+	_, err = backup.Upload{Timeout: 100 * time.Millisecond, Listed: upload.Listed, Log: upload.Log}.Save(t.Context(), snap, backup.About{})
 	if want := "upload: it has not ended within 100ms"; fmt.Sprint(err) != want {
 		t.Errorf("got %v, want %q", err, want)
 	}

@@ -27,7 +27,7 @@ type callKey struct {
 }
 
 func (c Call) key() callKey {
-	return callKey{c.Action, asID(c.Attachment.GetId()), c.Attachment.GetDriverNodeId()}
+	return callKey{c.Action, id.Of(c.Attachment.GetId()), c.Attachment.GetDriverNodeId()}
 }
 
 // excludes reports whether two calls must not overlap. Only those for different hosts may: after a forced detach, the call for
@@ -80,7 +80,7 @@ func (a *attempt) isDue(now time.Time) bool { return !a.runs() && !a.refused && 
 // fail begins the next pause. An attach or a detach is always repeated: the operator repairs it in the storage system, which
 // changes no condition.
 func (a *attempt) fail(o outcome, now time.Time) {
-	a.pause = csicall.NextPause(a.pause)
+	a.pause = csicall.Backoff.Next(a.pause)
 	a.retryAt, a.refused = now.Add(a.pause), needsChange(o.err) && !o.key.action.concernsAttachments()
 	code := status.Code(o.err)
 	if errors.Is(o.err, errUnreachable) {

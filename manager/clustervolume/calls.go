@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/csicall"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -256,7 +257,7 @@ func capacityRange(v *modelv1.ClusterVolume) *csi.CapacityRange {
 func secretsOf(snap *store.Snapshot, v *modelv1.ClusterVolume) map[string]string {
 	secrets := map[string]string{}
 	for _, s := range v.GetSpec().GetSecrets() {
-		secrets[s.GetKey()] = string(snap.File(asID(s.GetSecret())).GetData())
+		secrets[s.GetKey()] = string(snap.File(id.Of(s.GetSecret())).GetData())
 	}
 	return secrets
 }

@@ -26,7 +26,7 @@ func serviceOf(snap *store.Snapshot, driver string, role func(*modelv1.Container
 		return nil
 	}
 	for svc := range snap.Services() {
-		if !svc.GetRemoving() && role(containerOf(snap, asID(svc.GetId()), svc.GetTarget())) == driver {
+		if !svc.GetRemoving() && role(containerOf(snap, id.Of(svc.GetId()), svc.GetTarget())) == driver {
 			return svc
 		}
 	}
@@ -36,7 +36,7 @@ func serviceOf(snap *store.Snapshot, driver string, role func(*modelv1.Container
 // Controllers returns the tasks that the leader may call for a driver: the running tasks of its [ControllerService] on ready
 // nodes, by slot and age. The description of a node has no part in that, so a worker cannot attract calls with secrets.
 func Controllers(snap *store.Snapshot, driver string) (tasks []*store.Task) {
-	for t := range snap.TasksByService(asID(ControllerService(snap, driver).GetId())) {
+	for t := range snap.TasksByService(id.Of(ControllerService(snap, driver).GetId())) {
 		runs := t.Available() && isReady(snap.Node(t.Node))
 		if runs && containerOf(snap, t.Service, t.Revision).GetCsiController() == driver {
 			tasks = append(tasks, t)
@@ -47,7 +47,7 @@ func Controllers(snap *store.Snapshot, driver string) (tasks []*store.Task) {
 
 // awaitedPlugins returns the ready nodes that are meant to run the node plugin of a driver, and have no answer from it.
 func awaitedPlugins(snap *store.Snapshot, driver string) (nodes []id.ID) {
-	for t := range snap.TasksByService(asID(NodeService(snap, driver).GetId())) {
+	for t := range snap.TasksByService(id.Of(NodeService(snap, driver).GetId())) {
 		n := snap.Node(t.Node)
 		if t.Desired <= taskstate.Running && isReady(n) && volumespec.NodePlugin(n.GetDescription(), driver).GetNodeId() == "" {
 			nodes = append(nodes, t.Node)
@@ -59,7 +59,7 @@ func awaitedPlugins(snap *store.Snapshot, driver string) (nodes []id.ID) {
 
 // NameInDriver returns the name under which the driver creates a volume. A later volume with the same name in the swarm has
 // another one, so it never gets the old data.
-func NameInDriver(v *modelv1.ClusterVolume) string { return "skep-" + asID(v.GetId()).String() }
+func NameInDriver(v *modelv1.ClusterVolume) string { return "skep-" + id.Of(v.GetId()).String() }
 
 // IsLost reports whether a node is down, or was removed so that n is nil.
 func IsLost(n *modelv1.Node) bool {
@@ -72,10 +72,4 @@ func isReady(n *modelv1.Node) bool {
 
 func containerOf(snap *store.Snapshot, service id.ID, revision uint64) *modelv1.ContainerSpec {
 	return snap.Revision(service, revision).GetTemplate().GetContainer()
-}
-
-// asID converts an id of the state, which the store has checked. It returns zero for nil.
-func asID(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -34,10 +34,10 @@ func newSwarm(t *testing.T, options ...func(*modelv1.ClusterVolume)) *swarm {
 	s := &swarm{t: t}
 	_, s.DB, s.log = storetest.New()
 	s.write(func(tx *store.Tx) error {
-		return tx.PutCluster(&modelv1.Cluster{Id: id.New().Bytes(), History: id.New().Bytes(), FeatureLevel: featurelevel.Fifth})
+		return tx.PutCluster(&modelv1.Cluster{Id: id.New().Bytes(), History: id.New().Bytes(), FeatureLevel: featurelevel.Floor})
 	})
 	for _, node := range []id.ID{a, b, c} {
-		d := &modelv1.NodeDescription{FeatureLevel: featurelevel.Fifth}
+		d := &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor}
 		if name := string(node[:1]); node != c {
 			d.CsiNodes = []*modelv1.CSINode{{Driver: driverName, NodeId: name, Topology: map[string]string{"zone": name}}}
 		}
@@ -91,7 +91,7 @@ func (s *swarm) addVolume(name string, options ...func(*modelv1.ClusterVolume)) 
 		o(v)
 	}
 	s.write(func(tx *store.Tx) error { return tx.PutClusterVolume(v) })
-	return asID(v.GetId())
+	return id.Of(v.GetId())
 }
 
 func (s *swarm) volume() *modelv1.ClusterVolume { return s.Snapshot().ClusterVolume(s.data) }
@@ -125,7 +125,7 @@ func (s *swarm) place(service, node id.ID, options ...func(*modelv1.Task)) id.ID
 		o(t)
 	}
 	s.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: t}})
-	return asID(t.GetId())
+	return id.Of(t.GetId())
 }
 
 func held(t *modelv1.Task) { t.Role, t.Desired = modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Ready }

@@ -91,7 +91,7 @@ func (l *leader) pass(ctx context.Context) {
 		}
 	}
 	for v := range snap.ClusterVolumes() {
-		if x := asID(v.GetId()); l.workers[x] == nil && !withTasks(snap, v, tasks[x]).next(id.New).Idle() {
+		if x := id.Of(v.GetId()); l.workers[x] == nil && !withTasks(snap, v, tasks[x]).next(id.New).Idle() {
 			l.start(ctx, x)
 		}
 	}
@@ -145,5 +145,5 @@ func (l *leader) needsNoController(snap *store.Snapshot, c Call) bool {
 		return false
 	}
 	svc := ControllerService(snap, driver)
-	return asID(svc.GetId()) == last.task.Service && svc.GetTarget() == last.task.Revision
+	return id.Of(svc.GetId()) == last.task.Service && svc.GetTarget() == last.task.Revision
 }

@@ -27,7 +27,7 @@ type Result struct {
 
 // Record stores the result of a call. It ignores a result that the record has overtaken, or contains already.
 func Record(tx *store.Tx, c Call, r Result) error {
-	old := tx.ClusterVolume(asID(c.Volume.GetId()))
+	old := tx.ClusterVolume(id.Of(c.Volume.GetId()))
 	if old == nil {
 		return nil
 	}

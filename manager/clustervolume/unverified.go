@@ -13,12 +13,14 @@ import (
 )
 
 // hasReported reports whether the description of n is from this history. Until the node has applied its assignments, it can
-// still mount a volume under an attachment of the former one. An older agent mounts none.
+// still mount a volume under an attachment of the former one. A node that is Down can keep the description of an agent
+// that did not know cluster volumes, and so has mounted none.
 func hasReported(snap *store.Snapshot, n *modelv1.Node) bool {
 	if c := snap.Cluster(); c.GetHistoryIndex() == 0 || bytes.Equal(n.GetDescription().GetHistory(), c.GetHistory()) {
 		return true
 	}
-	return n.GetDescription().GetFeatureLevel() < featurelevel.Fifth && !snap.AwaitsVolumes(n)
+	hasNoStorage := len(n.GetDescription().GetCsiNodes()) == 0 && len(n.GetDescription().GetClusterVolumes()) == 0
+	return !featurelevel.HasSupportedAgent(n) && hasNoStorage && !snap.AwaitsVolumes(n)
 }
 
 // A survey lists the nodes that can have a mount of an unverified volume.
@@ -34,14 +36,14 @@ func (v *volume) survey() (s survey) {
 		switch mounted := v.report(n).GetMounted(); {
 		case n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING && n.GetDescription() == nil:
 		case !hasReported(v.snap, n), mounted && IsLost(n):
-			s.silent = append(s.silent, asID(n.GetId()))
+			s.silent = append(s.silent, id.Of(n.GetId()))
 		case mounted:
-			s.mounted = append(s.mounted, asID(n.GetId()))
+			s.mounted = append(s.mounted, id.Of(n.GetId()))
 		}
 	}
 	for _, a := range v.GetAttachments() {
 		if v.node(a) == nil && !a.GetHostOff() {
-			s.silent = append(s.silent, asID(a.GetNode()))
+			s.silent = append(s.silent, id.Of(a.GetNode()))
 		}
 	}
 	if v.GetSilentHostsOff() {
@@ -67,7 +69,7 @@ func (v *volume) verify(next *modelv1.ClusterVolume) {
 		case a.GetState() == volumespec.Detaching, !v.reportOf(a).GetMounted(), v.isMountedElsewhere(a):
 		case v.hasKeptItsWriter(a):
 			next.Unverified, next.SilentHostsOff = false, false
-		case !slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.isStopping): // the agent kills the users of a vanished attachment
+		case !slices.ContainsFunc(v.byNode[id.Of(a.GetNode())], v.isStopping): // the agent kills the users of a vanished attachment
 			next.Attachments = nil // so the node unmounts, and UnpublishAll follows
 		}
 	}
@@ -79,7 +81,7 @@ func (v *volume) verify(next *modelv1.ClusterVolume) {
 func (v *volume) hasKeptItsWriter(a *modelv1.VolumeAttachment) bool {
 	rebooted := v.node(a).GetStatus().GetRebootedAt()
 	sameBoot := rebooted == 0 || rebooted < v.snap.Cluster().GetHistoryAt()
-	return sameBoot && slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.writesWithoutLease)
+	return sameBoot && slices.ContainsFunc(v.byNode[id.Of(a.GetNode())], v.writesWithoutLease)
 }
 
 func (v *volume) isStopping(t *store.Task) bool {

@@ -23,7 +23,7 @@ type volume struct {
 }
 
 func read(snap *store.Snapshot, record *modelv1.ClusterVolume) *volume {
-	return withTasks(snap, record, slices.Collect(snap.TasksByClusterVolume(asID(record.GetId()))))
+	return withTasks(snap, record, slices.Collect(snap.TasksByClusterVolume(id.Of(record.GetId()))))
 }
 
 func withTasks(snap *store.Snapshot, record *modelv1.ClusterVolume, tasks []*store.Task) *volume {
@@ -42,7 +42,7 @@ func withTasks(snap *store.Snapshot, record *modelv1.ClusterVolume, tasks []*sto
 func needsAttachment(t *store.Task) bool { return t.HoldsReplica() && !t.Held() }
 
 func (v *volume) node(a *modelv1.VolumeAttachment) *modelv1.Node {
-	return v.snap.Node(asID(a.GetNode()))
+	return v.snap.Node(id.Of(a.GetNode()))
 }
 
 func (v *volume) plugin(n *modelv1.Node) *modelv1.CSINode {
@@ -59,7 +59,7 @@ func (v *volume) keepers(a *modelv1.VolumeAttachment) (tasks []*store.Task) {
 	if a.GetState() == volumespec.Detaching || a.GetHostOff() {
 		return nil
 	}
-	for _, t := range v.byNode[asID(a.GetNode())] {
+	for _, t := range v.byNode[id.Of(a.GetNode())] {
 		if v.keeps(t) {
 			tasks = append(tasks, t)
 		}
@@ -114,7 +114,7 @@ func awaitsRestart(snap *store.Snapshot, t *store.Task) bool {
 // failsOver reports whether the end of the node's lease frees the attachment. A removed node has no lease, and no lease ends a
 // writer from the time before the volume got failover.
 func (v *volume) failsOver(a *modelv1.VolumeAttachment) bool {
-	return v.GetSpec().GetFailover() && v.node(a) != nil && !slices.ContainsFunc(v.byNode[asID(a.GetNode())], v.writesWithoutLease)
+	return v.GetSpec().GetFailover() && v.node(a) != nil && !slices.ContainsFunc(v.byNode[id.Of(a.GetNode())], v.writesWithoutLease)
 }
 
 func (v *volume) writesWithoutLease(t *store.Task) bool {
@@ -134,5 +134,5 @@ func (v *volume) hasShutDown(a *modelv1.VolumeAttachment) bool {
 	n, report := v.node(a), v.reportOf(a)
 	off := IsLost(n) && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN
 	unmounted := report != nil && !report.GetMounted()
-	return off && unmounted && !slices.ContainsFunc(v.byNode[asID(a.GetNode())], func(t *store.Task) bool { return !t.Terminal() && !t.Held() })
+	return off && unmounted && !slices.ContainsFunc(v.byNode[id.Of(a.GetNode())], func(t *store.Task) bool { return !t.Terminal() && !t.Held() })
 }

@@ -83,7 +83,7 @@ func (v *volume) controllerWaits() (waits []Wait) {
 		cause, fault = DriverFault, v.GetFault()
 	}
 	for _, c := range calls {
-		waits = append(waits, Wait{Cause: cause, Action: c.Action, Node: asID(c.Attachment.GetNode()), Fault: fault})
+		waits = append(waits, Wait{Cause: cause, Action: c.Action, Node: id.Of(c.Attachment.GetNode()), Fault: fault})
 	}
 	return waits
 }
@@ -118,7 +118,7 @@ func (v *volume) nodeWaits() (waits []Wait) {
 
 // attachmentWait returns a Wait without a cause if the attachment does not wait for its node.
 func (v *volume) attachmentWait(a *modelv1.VolumeAttachment) Wait {
-	node, keepers := asID(a.GetNode()), v.keepers(a)
+	node, keepers := id.Of(a.GetNode()), v.keepers(a)
 	switch lost := IsLost(v.node(a)); {
 	case v.actionFor(a) != 0, lost && v.hasNoWriter(a), v.hasShutDown(a):
 		return Wait{}

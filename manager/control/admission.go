@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -54,6 +54,8 @@ type wanted struct {
 	canaries       uint64
 	auth           *modelv1.RegistryAuth
 	spelling       []byte
+	// stack is nil outside of a deployment.
+	stack *controlv1.StackContext
 	// image is about the new image of the service, and proofs are about those that it has.
 	image  imageAnswer
 	proofs []*modelv1.ImageProof
@@ -114,6 +116,7 @@ var admissionSteps = []struct {
 	{(*admission).keepClientData, anyRequest},
 	{(*admission).store, anyRevision | imageCheck | teamRelease | promotion},
 	{(*admission).checkTeamLimits, anyRequest},
+	{(*admission).checkWriters, anyRequest},
 	{(*admission).warnOfOlderData, rollback},
 	{(*admission).warnOfLimits, anyRequest},
 	{(*admission).warn, anyRequest},
@@ -137,7 +140,7 @@ func (a *admission) admit() (err error) {
 }
 
 func (a *admission) templateOf(revision uint64) *modelv1.TaskTemplate {
-	return a.tx.Revision(idOf(a.svc.GetId()), revision).GetTemplate()
+	return a.tx.Revision(id.Of(a.svc.GetId()), revision).GetTemplate()
 }
 
 // chooseDefaults sets the version of the container defaults. A service keeps its own until a request asks for the latest.
@@ -146,10 +149,7 @@ func (a *admission) chooseDefaults() error {
 		return nil
 	}
 	if a.template.Defaults = a.running.GetDefaults(); a.running == nil || a.latestDefaults {
-		a.template.Defaults = max(a.running.GetDefaults(), swarmDefaults(a.tx.Snapshot))
-	}
-	if a.latestDefaults && a.template.GetDefaults() == 0 {
-		return request.CheckNeed(a.tx.Snapshot, featurelevel.OfField(&controlv1.UpdateServiceRequest{}, "latest_defaults"))
+		a.template.Defaults = max(a.running.GetDefaults(), clusterspec.ContainerDefaults(a.tx.Cluster().GetSpec()))
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (a *admission) claimName() error {
 	if holder, held := a.tx.Holder(store.ClaimServiceName, name); held {
 		return refuseName(a.tx.Service(holder), name)
 	}
-	return a.tx.Claim(store.ClaimServiceName, name, idOf(a.svc.GetId()))
+	return a.tx.Claim(store.ClaimServiceName, name, id.Of(a.svc.GetId()))
 }
 
 // checkAgainstOld refuses what a service cannot change, and a new time zone that not every leader has.
@@ -193,21 +193,21 @@ func (a *admission) checkAgainstOld() error {
 	return checkNewZone(a.old.GetSpec(), a.spec)
 }
 
-// inherit keeps what the request leaves open, and drops what the feature level cannot store.
+// inherit keeps what the request leaves open.
 func (a *admission) inherit() error {
-	level := a.tx.FeatureLevel()
-	if level >= featurelevel.Second {
-		servicespec.Inherit(a.spec, a.old.GetSpec())
-	}
-	omitNoNewPrivileges(level, a.template, a.running)
-	choosePlatforms(level, a.template, a.running)
+	servicespec.Inherit(a.spec, a.old.GetSpec())
+	choosePlatforms(a.template, a.running)
 	return nil
 }
 
 func (a *admission) prepareMountsAndHostPorts() error {
 	return faults.Join(
-		inSetting(volumesSetting, volumes.PrepareMounts(a.tx.Snapshot, a.svc, a.spec, a.template, a.running)),
+		inSetting(volumesSetting, volumes.PrepareMounts(a.tx, volumes.ServiceChange{Service: a.svc, Spec: a.spec, Next: a.template, Running: a.running, Stack: a.stack})),
 		inSetting(portsSetting, chooseHostPorts(a.tx, a.spec, a.template, a.running.GetHostPorts())))
+}
+
+func (a *admission) checkWriters() error {
+	return inSetting(volumesSetting, volumes.CheckWriters(a.tx, id.Of(a.svc.GetId()), a.stack))
 }
 
 // checkFeatureLevel refuses settings that some managers may not know.
@@ -243,7 +243,7 @@ func (a *admission) publishPorts() error {
 
 // keepClientData adds the registry credentials, and the spelling of a client of Docker's API.
 func (a *admission) keepClientData() error {
-	return errors.Join(setSpelling(a.tx, a.svc, a.spelling), updateAuths(a.tx, a.svc, a.auth))
+	return errors.Join(setSpelling(a.svc, a.spelling), updateAuths(a.tx, a.svc, a.auth))
 }
 
 func (a *admission) store() error {

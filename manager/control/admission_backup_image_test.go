@@ -23,7 +23,6 @@ func (w *world) createResticJob() (*controlv1.CreateServiceResponse, error) {
 
 func TestTheBackupImageNeedsNoRuleAndRunsNoOtherCode(t *testing.T) {
 	w := newWorld(t, 1)
-	w.raiseTo(5)
 	for _, change := range []*controlv1.UpdateImageTrustRequest{
 		{Change: &controlv1.UpdateImageTrustRequest_Add{Add: &modelv1.ImageRule{Pattern: "example.com/shop/*"}}},
 		{Change: &controlv1.UpdateImageTrustRequest_Enforce{Enforce: true}},
@@ -47,12 +46,8 @@ func TestTheBackupImageNeedsNoRuleAndRunsNoOtherCode(t *testing.T) {
 	}
 }
 
-func TestTheBackupImageNeedsLevelFiveAndNoDigest(t *testing.T) {
+func TestTheBackupImageNeedsNoDigest(t *testing.T) {
 	w := newWorld(t, 1)
-	w.raiseTo(4)
-	_, err := w.createResticJob()
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "level 5", "")
-	w.raiseTo(5)
 	if _, err := w.createResticJob(); err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +58,6 @@ func TestTheBackupImageNeedsLevelFiveAndNoDigest(t *testing.T) {
 
 func TestASwarmInFIPSModeRefusesTheBackupImage(t *testing.T) {
 	w := newWorldWith(t, 1, true)
-	w.raiseTo(5)
 	_, err := w.createResticJob()
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "FIPS 140-3", "a backup program of your own")
 }

@@ -8,14 +8,12 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -44,10 +42,6 @@ func (a *admission) setCanaries() error {
 }
 
 func (a *admission) checkCanaryRequest() error {
-	// A dry run does not pass request.Change, which checks the level of a real update.
-	if err := request.CheckNeed(a.tx.Snapshot, featurelevel.OfField(&controlv1.UpdateServiceRequest{}, "canaries")); err != nil {
-		return err
-	}
 	switch name := a.svc.GetSpec().GetName(); {
 	case a.origin == rollback:
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: a rollback cannot set the number of canaries", name)
@@ -69,7 +63,7 @@ func (a *admission) checkCanaryTarget() error {
 			"pin the volume in an update without a canary")
 	}
 	for c := range a.tx.ClaimsOn(store.ClaimRotation, "") {
-		next, ft := a.tx.File(idOf(c.GetOwner())), secrets
+		next, ft := a.tx.File(id.Of(c.GetOwner())), secrets
 		if next.GetKind() == configs.kind {
 			ft = configs
 		}

@@ -2,12 +2,9 @@ package control
 
 import (
 	"cmp"
-	"fmt"
-	"slices"
 
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -73,50 +70,11 @@ func (a *admission) warnOfLimits() error {
 		a.warnOfService(portspec.DescribeLimits(limited) + ", because a rollback does not change the clients of a port")
 		return nil
 	}
-	old := portspec.All(a.old.GetSpec(), a.running)
-	_, changesClients := portspec.LimitsOf(limited).Apply(old)
-	if !changesClients && !hasNewPort(limited, old) {
-		return nil
-	}
-	older, absent := lookup.NodesWithoutLimits(a.tx.Snapshot)
-	if a.keepsAllTasksOn(older) {
-		a.warnOfService(phrase.LimitDoesNotWork.With(fmt.Sprintf("no client can connect to %s, because all tasks run on nodes with an older version; upgrade %s, or move the tasks with --force",
-			portspec.List(limited), display.SomeNodeNames(older))))
-	} else if len(older) > 0 {
-		a.warnOfService(fmt.Sprintf("nodes with an older version do not serve %s, and their tasks do not get its connections; upgrade %s",
-			portspec.List(limited), display.SomeNodeNames(older)))
-	}
-	if changesClients && len(absent) > 0 {
+	_, changesClients := portspec.LimitsOf(limited).Apply(portspec.All(a.old.GetSpec(), a.running))
+	if absent := lookup.NodesWithoutLimits(a.tx.Snapshot); changesClients && len(absent) > 0 {
 		a.warnOfService(phrase.LimitDoesNotWork.With("nodes that are not ready can serve the previous clients until they reach a manager: " + display.SomeNodeNames(absent)))
 	}
 	return nil
-}
-
-// hasNewPort reports whether ports has a published port that old lacks.
-func hasNewPort(ports, old []*modelv1.PublishedPort) bool {
-	had := make(map[portspec.Port]bool, len(old))
-	for _, p := range old {
-		had[portspec.Of(p)] = true
-	}
-	return slices.ContainsFunc(ports, func(p *modelv1.PublishedPort) bool { return !had[portspec.Of(p)] })
-}
-
-// keepsAllTasksOn reports whether the service has tasks, and all of them stay on the given nodes. The tasks of a new revision
-// with a limit do not run on older nodes.
-func (a *admission) keepsAllTasksOn(nodes []*modelv1.Node) (hasTasks bool) {
-	if a.svc.GetTarget() != a.old.GetTarget() {
-		return false
-	}
-	for t := range a.tx.TasksByService(idOf(a.svc.GetId())) {
-		if t.Terminal() || t.Desired > taskstate.Running || t.Node.IsZero() {
-			continue
-		}
-		if !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return idOf(n.GetId()) == t.Node }) {
-			return false
-		}
-		hasTasks = true
-	}
-	return hasTasks
 }
 
 func (a *admission) warnOfService(text string) {

@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -31,15 +30,14 @@ func portFrom(text string, from ...string) []*modelv1.PublishedPort {
 	return all
 }
 
-// inLimitWorld runs f in a swarm of three nodes at feature level 6.
+// inLimitWorld runs f in a swarm of three nodes.
 func inLimitWorld(t *testing.T, f func(*world)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		w.raiseTo(featurelevel.Sixth)
 		for n := range byte(3) {
 			w.redescribe(n+1, func(d *modelv1.NodeDescription) {
-				d.Version, d.FeatureLevel, d.WireguardKey = "v1", featurelevel.Sixth, []byte{n + 1}
+				d.Version, d.WireguardKey = "v1", []byte{n + 1}
 			})
 		}
 		f(w)
@@ -177,14 +175,11 @@ func TestAnUpdateSaysWhenItsLimitDoesNotWork(t *testing.T) {
 				w.Errorf("%s: got the faults %q, want %q", when, got, want)
 			}
 		}
-		w.redescribe(other, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fifth })
-		want("an older node without the task", "", portFrom("80:80", "10.0.0.1"))
+		want("all nodes are ready", "", portFrom("80:80", "10.0.0.1"))
 		w.MarkDown(other, now(w.Snapshot()))
 		want("a node is down", "can serve the previous clients", portFrom("80:80", office))
 		want("the same clients", "", portFrom("80:80", office))
 		want("a port that the node never had", "", portFrom("81:81", office))
-		w.redescribe(home, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fifth })
-		want("the task is on an older node", "no client can connect to port 82", portFrom("82:82", office))
 	})
 }
 
@@ -262,21 +257,16 @@ func TestTheNetworkOfTheHostCannotHaveALimitedPort(t *testing.T) {
 func TestTheNodesThatDoNotKeepALimitAreNamed(t *testing.T) {
 	inLimitWorld(t, func(w *world) {
 		w.OneWeb(func(r *controlv1.CreateServiceRequest) { r.Spec.Ports = ports("80:80") })
-		w.redescribe(2, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fifth })
 		w.MarkDown(3, now(w.Snapshot()))
 		got := w.warningsOfUpdate(func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.Force = portFrom("80:80", office), 1 })
 		got += "\n" + w.FormatAnswer("web")
 		for _, want := range []string{
-			"do not get its connections; upgrade dev02", "until they reach a manager: dev03",
-			"web: nodes with an older version do not serve port 80: dev02", "web: only " + office + " can connect to port 80",
+			"until they reach a manager: dev03",
+			"web: only " + office + " can connect to port 80",
 		} {
 			if !strings.Contains(got, want) {
 				w.Errorf("got:\n%s\nwant %q", got, want)
 			}
-		}
-		svc := w.View("web").GetService()
-		if level := w.Snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()).GetFeatureLevel(); level != featurelevel.Sixth {
-			w.Errorf("the new tasks need the feature level %d, want 6", level)
 		}
 	})
 }

@@ -7,11 +7,10 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -27,7 +26,7 @@ func rollbackTemplate(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1
 	if msg.GetPreviousRelease() {
 		number = lookup.PreviousRelease(snap, svc)
 	}
-	return snap.Revision(idOf(svc.GetId()), number).GetTemplate()
+	return snap.Revision(id.Of(svc.GetId()), number).GetTemplate()
 }
 
 // rollBack makes the previous revision the target.
@@ -45,10 +44,6 @@ func (a *admission) rollBack() error {
 
 // rollBackRelease makes the previous release the target, with the current versions of its secrets and configs.
 func (a *admission) rollBackRelease() error {
-	// A dry run does not pass request.Change, which checks the level of a real rollback.
-	if err := request.CheckNeed(a.tx.Snapshot, featurelevel.OfField(&controlv1.UpdateServiceRequest{}, "previous_release")); err != nil {
-		return err
-	}
 	release := lookup.PreviousRelease(a.tx.Snapshot, a.svc)
 	if release == 0 {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: the managers do not have a previous release to roll back to", a.name),
@@ -115,7 +110,7 @@ func (a *admission) withCurrentFiles(release *modelv1.TaskTemplate) (*modelv1.Ta
 			if current.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING {
 				return nil, fmt.Errorf("service %s cannot return to its previous release: %w", a.name, ft.refuseRotating(current))
 			}
-			if !filespec.OfOtherReleases(a.tx.File(idOf(r.GetFile())), current) {
+			if !filespec.OfOtherReleases(a.tx.File(id.Of(r.GetFile())), current) {
 				r.File = current.GetId()
 			}
 		}
@@ -126,7 +121,7 @@ func (a *admission) withCurrentFiles(release *modelv1.TaskTemplate) (*modelv1.Ta
 // keepPreviousRelease records the previous release when a change keeps the release, as a rotation does, because the change
 // takes the place of the previous revision.
 func (a *admission) keepPreviousRelease() error {
-	if a.svc.GetTarget() == a.old.GetTarget() || orchestrate.TargetsPreviousRelease(a.svc) || a.tx.FeatureLevel() < featurelevel.Sixth {
+	if a.svc.GetTarget() == a.old.GetTarget() || orchestrate.TargetsPreviousRelease(a.svc) {
 		return nil
 	}
 	a.svc.PreviousRelease = 0
@@ -160,7 +155,7 @@ func (a *admission) undoneRotations(target *modelv1.TaskTemplate) (objects []str
 	if !lookup.SameRelease(a.tx.Snapshot, a.running, target) {
 		return nil
 	}
-	number := func(r *modelv1.FileReference) uint64 { return fileNumber(a.tx.File(idOf(r.GetFile()))) }
+	number := func(r *modelv1.FileReference) uint64 { return fileNumber(a.tx.File(id.Of(r.GetFile()))) }
 	for _, ft := range []fileType{secrets, configs} {
 		for _, r := range filespec.ReferencesOf(ft.kind, target) {
 			isNewer := func(had *modelv1.FileReference) bool {
@@ -177,10 +172,7 @@ func (a *admission) undoneRotations(target *modelv1.TaskTemplate) (objects []str
 
 func (a *admission) previousReleaseAdvice() string {
 	release := lookup.PreviousRelease(a.tx.Snapshot, a.svc)
-	switch {
-	case a.tx.FeatureLevel() < featurelevel.Sixth:
-		return fmt.Sprintf("from feature level %d on, --previous-release undoes the last release instead", featurelevel.Sixth)
-	case release == 0:
+	if release == 0 {
 		return "--previous-release would undo the last release instead, but the managers do not have an earlier one"
 	}
 	return "to return to " + a.describeRevision(release) + " and the current data, run: " + previousReleaseCommand + a.name

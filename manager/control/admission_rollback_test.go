@@ -8,13 +8,13 @@ import (
 	"testing/synctest"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/swarmcheck"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -26,10 +26,9 @@ func release(name string, secrets ...string) *modelv1.TaskTemplate {
 }
 
 // newReleaseWorld returns a swarm in which the service web has had the releases v1 and v2. The secret key has the data "one".
-func newReleaseWorld(t *testing.T, level uint32) (*world, id.ID) {
+func newReleaseWorld(t *testing.T) (*world, id.ID) {
 	t.Helper()
 	w := newFileWorld(t)
-	w.raiseTo(level)
 	w.secret("key", "one")
 	web := w.serviceWith("web", release("v1", "key"))
 	w.deploy(web, release("v2", "key"))
@@ -63,7 +62,7 @@ func (w *world) completeRollback(previousRelease bool) string {
 	if r := rollout.Of(w.View("web").GetService()); r.Kind != rollout.Rollback || !r.InProgress {
 		w.Errorf("rollout %+v, want a rollback in progress", r)
 	}
-	w.endUpdate(idOf(resp.GetId()), rollbackCompleted)
+	w.endUpdate(id.Of(resp.GetId()), rollbackCompleted)
 	return strings.Join(resp.GetWarnings(), "\n")
 }
 
@@ -73,7 +72,7 @@ func (w *world) wantRelease(want string) {
 	t := w.View("web").GetTemplate()
 	got := strings.TrimPrefix(t.GetContainer().GetDir(), "/")
 	for _, r := range t.GetSecrets() {
-		got += " " + string(w.snapshot().File(idOf(r.GetFile())).GetData())
+		got += " " + string(w.snapshot().File(id.Of(r.GetFile())).GetData())
 	}
 	if got != want {
 		w.Errorf("service web runs %q, want %q", got, want)
@@ -82,26 +81,22 @@ func (w *world) wantRelease(want string) {
 
 func TestAPlainRollbackAfterARotationRestoresTheDataAndSaysSo(t *testing.T) {
 	t.Parallel()
-	for level, advice := range map[uint32]string{
-		featurelevel.Fifth: "from feature level 6 on, --previous-release",
-		featurelevel.Sixth: "to return to revision 1 with image ",
-	} {
-		w, web := newReleaseWorld(t, level)
-		w.rotateFor(web, "two")
-		if got := w.completeRollback(false); !strings.Contains(got, "was the rotation of secret key") || !strings.Contains(got, advice) {
-			t.Errorf("level %d: warnings %q, want the rotation and %q", level, got, advice)
-		}
-		w.wantRelease("v2 one")
-		if got := w.completeRollback(false); got != "" {
-			t.Errorf("level %d: the rollback to the current data warns: %s", level, got)
-		}
-		w.wantRelease("v2 two")
+	const advice = "to return to revision 1 with image "
+	w, web := newReleaseWorld(t)
+	w.rotateFor(web, "two")
+	if got := w.completeRollback(false); !strings.Contains(got, "was the rotation of secret key") || !strings.Contains(got, advice) {
+		t.Errorf("warnings %q, want the rotation and %q", got, advice)
 	}
+	w.wantRelease("v2 one")
+	if got := w.completeRollback(false); got != "" {
+		t.Errorf("the rollback to the current data warns: %s", got)
+	}
+	w.wantRelease("v2 two")
 }
 
 func TestAPlainRollbackOfAReleaseWarnsOnlyOfOlderData(t *testing.T) {
 	t.Parallel()
-	w, web := newReleaseWorld(t, featurelevel.Sixth)
+	w, web := newReleaseWorld(t)
 	if got := w.completeRollback(false); got != "" {
 		t.Errorf("warnings %q, want none", got)
 	}
@@ -160,7 +155,7 @@ func TestThePreviousReleaseGetsTheCurrentData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w, web := newReleaseWorld(t, featurelevel.Sixth)
+			w, web := newReleaseWorld(t)
 			c.history(w, web)
 			image := w.View("web").GetTemplate().GetContainer().GetImage()
 			if got := w.completeRollback(true); !strings.HasPrefix(got, "service web returns to revision ") || !strings.HasSuffix(got, image) {
@@ -185,7 +180,7 @@ func TestThePreviousReleaseIsNeverOneThatARollbackHasLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w, web := newReleaseWorld(t, featurelevel.Sixth)
+			w, web := newReleaseWorld(t)
 			rollBack(w, web)
 			_, err := w.tryRollback(true)
 			w.WantRefusal(err, errdefs.IsFailedPrecondition, "was already rolled back from revision", "ctl service ps web")
@@ -200,7 +195,6 @@ func TestThePreviousReleaseOutlivesTheHistoryButItsDataDoesNot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := readyWorld(t)
-		w.raiseTo(featurelevel.Sixth)
 		first := w.secret("key", "one")
 		web := w.serviceWith("web", release("v1", "key"))
 		w.deploy(web, release("v2", "key"))
@@ -223,27 +217,25 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 		_, err := w.tryRollback(true)
 		w.WantRefusal(err, func(err error) bool { return errdefs.IsFailedPrecondition(err) || errdefs.IsInvalidArgument(err) }, text, hint)
 	}
-	t.Run("below level 6, and for a rotation from that time", func(t *testing.T) {
+	t.Run("for a rotation that an earlier version has stored", func(t *testing.T) {
 		t.Parallel()
-		w, web := newReleaseWorld(t, featurelevel.Fifth)
+		w, web := newReleaseWorld(t)
 		w.rotateFor(web, "two")
-		if got := w.snapshot().Service(web).GetPreviousRelease(); got != 0 {
-			t.Errorf("previous release %d is stored at level 5", got)
-		}
-		refused(w, "needs feature level 6", rpc.FeatureLevelHint)
-		w.raiseTo(featurelevel.Sixth)
+		svc := proto.CloneOf(w.snapshot().Service(web))
+		svc.PreviousRelease = 0
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 		refused(w, "do not have a previous release", "ctl service update")
 		w.wantRelease("v2 two")
 	})
 	t.Run("during a rotation", func(t *testing.T) {
 		t.Parallel()
-		w, _ := newReleaseWorld(t, featurelevel.Sixth)
+		w, _ := newReleaseWorld(t)
 		w.rotate("two")
 		refused(w, "secret key is being rotated", "try again after the rotation")
 	})
 	t.Run("until a removed secret exists again", func(t *testing.T) {
 		t.Parallel()
-		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		w, web := newReleaseWorld(t)
 		w.deploy(web, release("v3"))
 		if _, err := w.removeSecret("key"); err != nil {
 			t.Fatal(err)
@@ -255,7 +247,7 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 	})
 	t.Run("if its network was removed", func(t *testing.T) {
 		t.Parallel()
-		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		w, web := newReleaseWorld(t)
 		connected := release("v3", "key")
 		connected.Networks = []*modelv1.NetworkMembership{{Network: w.Network("back").Bytes()}}
 		w.deploy(web, connected)
@@ -271,7 +263,7 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 	})
 	t.Run("if it was a canary that was rolled back", func(t *testing.T) {
 		t.Parallel()
-		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		w, web := newReleaseWorld(t)
 		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir, req.Canaries = "/v3", 1 }); err != nil {
 			t.Fatal(err)
 		}
@@ -281,7 +273,7 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 	})
 	t.Run("without a rollback", func(t *testing.T) {
 		t.Parallel()
-		w, _ := newReleaseWorld(t, featurelevel.Sixth)
+		w, _ := newReleaseWorld(t)
 		err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.PreviousRelease = true })
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "only a rollback", "")
 	})
@@ -290,7 +282,7 @@ func TestThePreviousReleaseIsRefusedWithTheReason(t *testing.T) {
 func TestARotationDoesNotKeepAReleaseThatWasRolledBack(t *testing.T) {
 	t.Parallel()
 	for _, previousRelease := range []bool{false, true} {
-		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		w, web := newReleaseWorld(t)
 		if previousRelease {
 			w.rotateFor(web, "two")
 		}
@@ -304,7 +296,7 @@ func TestARotationDoesNotKeepAReleaseThatWasRolledBack(t *testing.T) {
 func TestAnUpdateDuringARollbackFallsBackToTheEarlierRelease(t *testing.T) {
 	t.Parallel()
 	for _, previousRelease := range []bool{false, true} {
-		w, web := newReleaseWorld(t, featurelevel.Sixth)
+		w, web := newReleaseWorld(t)
 		if previousRelease {
 			w.rotateFor(web, "two")
 		} else { // the second plain rollback leads forward, to v2
@@ -323,7 +315,7 @@ func TestAnUpdateDuringARollbackFallsBackToTheEarlierRelease(t *testing.T) {
 
 func TestTheRollbackOfACanaryToTheCurrentDataReplacesAllTasks(t *testing.T) {
 	t.Parallel()
-	w, web := newReleaseWorld(t, featurelevel.Sixth)
+	w, web := newReleaseWorld(t)
 	w.rotateFor(web, "two")
 	w.completeRollback(false)
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir, req.Canaries = "/v3", 1 }); err != nil {
@@ -340,7 +332,7 @@ func TestTheRollbackOfACanaryToTheCurrentDataReplacesAllTasks(t *testing.T) {
 
 func TestThePreviousReleaseKeepsTheCredentialsOfItsRegistry(t *testing.T) {
 	t.Parallel()
-	w, web := newReleaseWorld(t, featurelevel.Sixth)
+	w, web := newReleaseWorld(t)
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) {
 		req.Template.Container.Image, req.RegistryAuth = "registry.example/web", &modelv1.RegistryAuth{Registry: "registry.example", Password: []byte("p")}
 	}); err != nil {
@@ -370,7 +362,7 @@ func TestAServiceWithOlderDataIsNamedUntilItIsUpdated(t *testing.T) {
 		before := w.snapshot().Service(web).GetMeta().GetVersion()
 		forOperator, err := w.rotateIfChanged(w.Ctx(), "key", "two")
 		forSupplier, supplierErr := w.rotateIfChanged(supplier, "key", "two")
-		if w.continueRotations(); err != nil || supplierErr != nil || idOf(forSupplier.GetId()) != second || w.snapshot().Service(web).GetMeta().GetVersion() != before {
+		if w.continueRotations(); err != nil || supplierErr != nil || id.Of(forSupplier.GetId()) != second || w.snapshot().Service(web).GetMeta().GetVersion() != before {
 			t.Fatalf("rotations with equal data: %v, %v; want no error and no change", err, supplierErr)
 		}
 		if strings.Contains(forSupplier.String(), "web") {

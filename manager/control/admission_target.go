@@ -1,12 +1,9 @@
 package control
 
 import (
-	"slices"
-
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -58,12 +55,7 @@ func (a *admission) addRevision(template *modelv1.TaskTemplate) (err error) {
 func (a *admission) putRevision(r *modelv1.Revision) (number uint64, err error) {
 	a.svc.LastRevision++
 	r.Service, r.Number = a.svc.GetId(), a.svc.GetLastRevision()
-	if level := featurelevel.OfTemplate(r.GetTemplate()); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
-		r.FeatureLevel = level
-	}
-	if slices.ContainsFunc(a.svc.GetSpec().GetPorts(), portspec.IsLimited) { // a task on an older node would not get the connections
-		r.FeatureLevel = max(r.GetFeatureLevel(), featurelevel.Sixth)
-	}
+	r.FeatureLevel = featurelevel.OfTemplate(r.GetTemplate())
 	return r.GetNumber(), a.tx.PutRevision(r)
 }
 

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -105,7 +106,7 @@ func (a *admission) keepNamesWithheld() error {
 
 // withheldWarnings lists the names in a new target that a former team leaves without effect.
 func (a *admission) withheldWarnings(target *modelv1.TaskTemplate) []string {
-	names := teamspec.Unresolved(a.tx.WithheldNames(idOf(a.svc.GetId())), target)
+	names := teamspec.Unresolved(a.tx.WithheldNames(id.Of(a.svc.GetId())), target)
 	if len(names) == 0 {
 		return nil
 	}
@@ -134,7 +135,7 @@ func borrowedObject(snap *store.Snapshot, t *modelv1.TaskTemplate) (object, team
 		}
 	}
 	for _, m := range t.GetNetworks() {
-		add("network", snap.Network(idOf(m.GetNetwork())).GetSpec().GetName())
+		add("network", snap.Network(id.Of(m.GetNetwork())).GetSpec().GetName())
 	}
 	return object, team
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -204,7 +205,7 @@ func (s *Server) exportAudit(snap *store.Snapshot, stream grpc.ServerStreamingSe
 
 // signedCheckpoint returns a signed checkpoint of the trail, or an error if no key can sign it.
 func (s *Server) signedCheckpoint(c *modelv1.Cluster, trail *audit.Trail, at time.Time) (*controlv1.AuditSeal, error) {
-	seal := &audit.Seal{Cluster: idOf(c.GetId()).String(), History: idOf(c.GetHistory()).String(), Seq: trail.Last(), Hash: trail.Head(), At: at}
+	seal := &audit.Seal{Cluster: id.Of(c.GetId()).String(), History: id.Of(c.GetHistory()).String(), Seq: trail.Last(), Hash: trail.Head(), At: at}
 	if err := s.cfg.SignCheckpoint(c.GetRoot(), audit.ForExport, seal); err != nil {
 		return nil, err
 	}

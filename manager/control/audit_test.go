@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/auditor"
@@ -262,7 +263,7 @@ func TestAnExportVerifies(t *testing.T) {
 	}
 	var out bytes.Buffer
 	head, seal := all[0].GetHead(), all[len(all)-1].GetSeal()
-	e := audit.NewExport(&out, audit.Header{Cluster: idOf(head.GetCluster()).String(), History: idOf(head.GetHistory()).String(), Roots: head.GetRoots()})
+	e := audit.NewExport(&out, audit.Header{Cluster: id.Of(head.GetCluster()).String(), History: id.Of(head.GetHistory()).String(), Roots: head.GetRoots()})
 	for _, m := range all {
 		for _, line := range m.GetLines() {
 			e.Line(line)

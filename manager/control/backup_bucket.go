@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
@@ -46,7 +47,7 @@ func admitBackupBucket(tx *store.Tx, next *modelv1.BackupSchedule) error {
 		return err
 	}
 	for svc := range tx.Services() {
-		if t := tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate(); !svc.GetRemoving() && savesVolumesTo(t, next) {
+		if t := tx.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate(); !svc.GetRemoving() && savesVolumesTo(t, next) {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "backup repository: job %s saves volumes to this bucket, so it could replace the backups of the swarm", svc.GetSpec().GetName()),
 				"create another bucket for the swarm, with its own credentials")
 		}
@@ -130,7 +131,7 @@ func checkBackupLoginOwner(snap *store.Snapshot, team *modelv1.TeamSpec) error {
 func (a *admission) checkBackupBucket() error {
 	c, t := a.tx.Whole().Cluster(), a.templateOf(a.svc.GetTarget())
 	schedule := c.GetSpec().GetBackup()
-	isLogin := func(r *modelv1.FileReference) bool { return backupspec.IsSwarmLogin(c, a.tx.File(idOf(r.GetFile()))) }
+	isLogin := func(r *modelv1.FileReference) bool { return backupspec.IsSwarmLogin(c, a.tx.File(id.Of(r.GetFile()))) }
 	switch {
 	case schedule.GetRepository() == "":
 		return nil

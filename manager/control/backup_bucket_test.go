@@ -46,8 +46,6 @@ func volumeBackupTo(repository string) *modelv1.TaskTemplate {
 func newBucketWorld(t *testing.T) (*world, context.Context) {
 	w, supplier := newSupplierWorld(t, "swarm_s3")
 	w.secret("swarm_s3", bucketLogin)
-	w.WantRefusal(w.setBucket(swarmBucket, "swarm_s3"), errdefs.IsFailedPrecondition, "feature level 6", "--feature-level")
-	w.raiseTo(6)
 	return w, supplier
 }
 

@@ -29,9 +29,6 @@ func TestAScheduleForBackupsIsCheckedBeforeItIsStored(t *testing.T) {
 		}
 		return nil
 	}
-	w.RaiseToLevelTwo()
-	w.WantRefusal(w.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "feature level 3", "--feature-level")
-	w.raiseTo(3)
 	w.WantRefusal(w.scheduleBackups(time.Minute, "age1good"), errdefs.IsInvalidArgument, "backup interval 1m0s", "")
 	w.WantRefusal(w.scheduleBackups(time.Hour), errdefs.IsInvalidArgument, "at least one key", "")
 	w.WantRefusal(w.scheduleBackups(time.Hour, "age1bad"), errdefs.IsInvalidArgument, "malformed", "")
@@ -44,14 +41,12 @@ func TestAScheduleForBackupsIsCheckedBeforeItIsStored(t *testing.T) {
 		t.Errorf("after refusals, the cluster has %v and %v", c.GetSpec().GetBackup(), c.GetBackups())
 	}
 	fips := newWorldWith(t, 1, true)
-	fips.raiseTo(3)
 	fips.WantRefusal(fips.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "FIPS 140-3", "--passphrase-file")
 }
 
 func TestOnlyAChangedScheduleMakesABackupDue(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseTo(3)
 	if err := w.scheduleBackups(time.Hour, "age1a"); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +66,6 @@ func TestTheSameScheduleRepeatsOnlyAFailedBackup(t *testing.T) {
 	t.Parallel()
 	for failures, wantDue := range []bool{false, true} {
 		w := newWorld(t, 1)
-		w.raiseTo(3)
 		if err := w.scheduleBackups(time.Hour, "age1a"); err != nil {
 			t.Fatal(err)
 		}

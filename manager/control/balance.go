@@ -8,11 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -30,12 +28,8 @@ const (
 
 // BalanceServices moves tasks to nodes where they have a better place. Package orchestrate makes the moves.
 func (s *Server) BalanceServices(ctx context.Context, msg *controlv1.BalanceServicesRequest) (resp *controlv1.BalanceServicesResponse, err error) {
-	snap := s.snapshot()
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return nil, request.RefuseLevel("balancing services needs", featurelevel.Second, has)
-	}
 	if msg.GetDryRun() {
-		return planBalance(snap, msg)
+		return planBalance(s.snapshot(), msg)
 	}
 	swarm := func(*store.Snapshot) (id.ID, error) { return id.ID{}, nil }
 	a, err := s.change(ctx, msg, swarm, func(tx *store.Tx, _ id.ID) error {
@@ -90,13 +84,13 @@ func planBalance(snap *store.Snapshot, msg *controlv1.BalanceServicesRequest) (*
 func movedServices(snap *store.Snapshot, moves []*controlv1.TaskMoveView) (services []*controlv1.MovedService) {
 	for i, m := range moves {
 		if i == 0 || !bytes.Equal(m.GetService(), moves[i-1].GetService()) {
-			spec := snap.Service(idOf(m.GetService())).GetSpec()
+			spec := snap.Service(id.Of(m.GetService())).GetSpec()
 			services = append(services, &controlv1.MovedService{
 				Name: m.GetServiceName(), StartFirst: spec.GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && !spec.GetExclusive(),
 			})
 		}
 		v := services[len(services)-1]
-		if most := snap.Service(idOf(m.GetService())).GetSpec().GetUpdate().GetParallelism(); most == 0 || v.GetAtOnce() < most {
+		if most := snap.Service(id.Of(m.GetService())).GetSpec().GetUpdate().GetParallelism(); most == 0 || v.GetAtOnce() < most {
 			v.AtOnce++
 		}
 	}
@@ -123,7 +117,7 @@ func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, er
 	}
 	for svc := range snap.Services() {
 		if svc.GetSpec().GetReplicated() != nil && !svc.GetRemoving() && whyOnlyIfNamed(snap, svc) == "" {
-			services = append(services, idOf(svc.GetId()))
+			services = append(services, id.Of(svc.GetId()))
 		}
 	}
 	return services, nil
@@ -132,7 +126,7 @@ func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, er
 // whyOnlyIfNamed returns why the tasks of a service move only if a request names it, or "". The slot of an exclusive service has
 // no task during a move. Only an operator knows whether the source of a bind mount has the same files on each node.
 func whyOnlyIfNamed(snap *store.Snapshot, svc *modelv1.Service) string {
-	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	mounts := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
 	switch {
 	case slices.ContainsFunc(mounts, isWritableBind):
 		return "it would leave the files of a bind mount behind, and moves only if you name it"
@@ -151,7 +145,7 @@ func unevenUnlessNamed(snap *store.Snapshot) (skipped []*controlv1.SkippedServic
 	var services []id.ID
 	for svc := range snap.Services() {
 		if !svc.GetRemoving() && whyOnlyIfNamed(snap, svc) != "" {
-			services = append(services, idOf(svc.GetId()))
+			services = append(services, id.Of(svc.GetId()))
 		}
 	}
 	if len(services) == 0 {
@@ -219,7 +213,7 @@ func startMoves(tx *store.Tx, resp *controlv1.BalanceServicesResponse) error {
 			end = len(all)
 		}
 		own := all[:min(end, maxServiceMoves)]
-		svc := proto.CloneOf(tx.Service(idOf(service)))
+		svc := proto.CloneOf(tx.Service(id.Of(service)))
 		orchestrate.MoveTasks(svc, taskMoves(own), now(tx.Snapshot))
 		if size += proto.Size(svc); size > maxMovedBytes && len(resp.GetMoves()) > 0 {
 			break
@@ -247,10 +241,10 @@ func taskMoves(views []*controlv1.TaskMoveView) []*modelv1.TaskMove {
 func movesInProgress(snap *store.Snapshot) *controlv1.BalanceServicesResponse {
 	resp, c := &controlv1.BalanceServicesResponse{}, taskCounter{snap: snap, nodes: make(map[id.ID]map[id.ID]uint64)}
 	for svc := range snap.Services() {
-		resp.Tasks += uint64(snap.ServiceCount(idOf(svc.GetId())).Wanted)
+		resp.Tasks += uint64(snap.ServiceCount(id.Of(svc.GetId())).Wanted)
 		for _, m := range svc.GetMoves() {
-			if t := snap.Task(idOf(m.GetTask())); t != nil {
-				resp.Moves = append(resp.Moves, c.moveView(t, idOf(m.GetNode())))
+			if t := snap.Task(id.Of(m.GetTask())); t != nil {
+				resp.Moves = append(resp.Moves, c.moveView(t, id.Of(m.GetNode())))
 			}
 		}
 	}

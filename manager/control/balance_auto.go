@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -29,11 +30,10 @@ const (
 	minCalmTime = 10 * time.Minute
 	// minTaskAge is the lowest age of a task that moves.
 	minTaskAge = 10 * time.Minute
-	// minRefusal is how long a node gets no other task of a service after one has failed to move there. Each failure in
-	// succession doubles the time, up to maxRefusal.
-	minRefusal = time.Hour
-	maxRefusal = 24 * time.Hour
 )
+
+// refusalBackoff has the times for which a node gets no other task of a service after tasks have failed to move there.
+var refusalBackoff = wait.Backoff{First: time.Hour, Max: 24 * time.Hour}
 
 // KeepBalanced moves tasks as "ctl service balance" does, but one after the other and only in a calm swarm,
 // while the settings ask for it. The leader runs it. It returns when ctx ends.
@@ -128,9 +128,9 @@ func (b *autoBalancer) checkLast(snap *store.Snapshot) {
 	if b.refusals == nil {
 		b.refusals = make(map[nextNode]refusal)
 	}
-	after := min(max(minRefusal, 2*b.refusals[at].after), maxRefusal)
+	after := refusalBackoff.Next(b.refusals[at].after)
 	b.refusals[at] = refusal{until: snap.Now().Add(after), after: after}
-	maps.DeleteFunc(b.refusals, func(_ nextNode, r refusal) bool { return snap.Now().Sub(r.until) > maxRefusal })
+	maps.DeleteFunc(b.refusals, func(_ nextNode, r refusal) bool { return snap.Now().Sub(r.until) > refusalBackoff.Max })
 }
 
 // observe records which nodes are in contact.
@@ -140,7 +140,7 @@ func (b *autoBalancer) observe(snap *store.Snapshot) {
 	}
 	ready := make(map[id.ID]time.Time)
 	for n := range snap.Nodes() {
-		x := idOf(n.GetId())
+		x := id.Of(n.GetId())
 		if since := n.GetStatus().GetLostSince(); since != 0 && time.Unix(0, since).After(b.lostAt) {
 			b.lostAt = time.Unix(0, since)
 		}

@@ -7,10 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -24,22 +22,11 @@ func (w *world) setAutoBalance(on bool) error {
 	return err
 }
 
-func TestAutomaticBalanceNeedsItsFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.WantRefusal(w.setAutoBalance(true), errdefs.IsFailedPrecondition, "feature level 2", rpc.FeatureLevelHint)
-	w.RaiseToLevelTwo()
-	if err := w.setAutoBalance(true); err != nil {
-		t.Error(err)
-	}
-}
-
 // runBalancer lets f run beside KeepBalanced, in a swarm of three nodes of which one has none of the six tasks of a service.
 func runBalancer(t *testing.T, on bool, f func(*testing.T, *world), changes ...func(*controlv1.CreateServiceRequest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		w.RaiseToLevelTwo()
 		for n := range byte(3) {
 			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}

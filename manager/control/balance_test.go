@@ -7,7 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -35,10 +35,6 @@ func unevenWorld(t *testing.T) *world {
 func TestBalanceServicesStartsTheMovesThatADryRunShows(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	_, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "balancing services needs feature level 2", rpc.FeatureLevelHint)
-	w.RaiseToLevelTwo()
-
 	before := w.snapshot().Index()
 	shown, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 	if err != nil {
@@ -81,7 +77,6 @@ func TestBalanceServicesShowsHowServicesReplaceTheirTasks(t *testing.T) {
 		for n := range byte(4) {
 			w.Task(21+n, service, uint64(n)+1, 1, taskstate.Running)
 		}
-		w.RaiseToLevelTwo()
 		shown, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 		if err != nil || len(shown.GetMoves()) != 2 {
 			t.Fatalf("dry run: %v, %v; want two moves", shown, err)
@@ -96,9 +91,8 @@ func TestBalanceServicesShowsHowServicesReplaceTheirTasks(t *testing.T) {
 func TestExclusiveServicesMoveOnlyIfTheyAreNamed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	for n := range byte(3) {
-		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}) // with feature level 2
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	}
 	w.createUneven(database())
 	resp, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
@@ -124,9 +118,8 @@ func TestServicesThatWriteToABindMountMoveOnlyIfTheyAreNamed(t *testing.T) {
 		{readOnly: true, moves: 1},
 	} {
 		w, req := newWorld(t, 3), web()
-		w.RaiseToLevelTwo()
 		for n := range byte(3) {
-			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}) // with feature level 2
+			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}
 		req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: "/srv/web", Target: "/data", ReadOnly: tt.readOnly}}
 		w.createUneven(req)
@@ -145,8 +138,7 @@ func TestServicesThatWriteToABindMountMoveOnlyIfTheyAreNamed(t *testing.T) {
 func TestBalanceServicesStartsAtMostTheGivenNumberOfMoves(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	w.RaiseToLevelTwo()
-	service := idOf(w.View("web").GetService().GetId())
+	service := id.Of(w.View("web").GetService().GetId())
 	for x := range byte(3) {
 		w.Task(31+x, service, uint64(4+x), 1, taskstate.Running)
 	}
@@ -159,7 +151,6 @@ func TestBalanceServicesStartsAtMostTheGivenNumberOfMoves(t *testing.T) {
 func TestBalanceServicesReportsTheMovesThatDoNotFit(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	w.RaiseToLevelTwo()
 	service := w.View("web").GetService().GetId()
 	resp := &controlv1.BalanceServicesResponse{}
 	for range maxServiceMoves + 7 {

@@ -81,7 +81,7 @@ func (ft fileType) concernsCanaries(snap *store.Snapshot, svc *modelv1.Service, 
 		return false
 	}
 	referencesOf := func(revision uint64) []*modelv1.FileReference {
-		return filespec.ReferencesOf(ft.kind, snap.Revision(idOf(svc.GetId()), revision).GetTemplate())
+		return filespec.ReferencesOf(ft.kind, snap.Revision(id.Of(svc.GetId()), revision).GetTemplate())
 	}
 	used := slices.Concat(referencesOf(svc.GetCurrent()), referencesOf(svc.GetTarget()))
 	return slices.ContainsFunc(ft.versions(snap, f), func(x id.ID) bool { return refersTo(used, x) })

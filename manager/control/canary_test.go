@@ -11,7 +11,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -20,14 +19,13 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// inCanaryWorld runs f in a swarm of feature level 5, in which three tasks of web run with the secret key.
+// inCanaryWorld runs f in a swarm in which three tasks of web run with the secret key.
 func inCanaryWorld(t *testing.T, f func(*world)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		node := proto.CloneOf(w.Snapshot().Node(swarmtest.Num(1)))
-		node.Description.FeatureLevel, node.Description.WireguardKey = featurelevel.Fifth, []byte("key")
+		node.Description.WireguardKey = []byte("key")
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.GetId(), Description: node.GetDescription(), Status: node.GetStatus()}}})
 		w.secret("key", "one")
 		w.ThreeWebs(func(r *controlv1.CreateServiceRequest) { r.Template.Secrets = []*modelv1.FileReference{{Name: "key"}} })
@@ -122,14 +120,6 @@ func TestCanariesThatCannotWorkAreRefused(t *testing.T) {
 			w.WantRefusal(w.Update(spec.GetName(), canaryOf("web:2", 1)), errdefs.IsInvalidArgument, "jobs and global services", "")
 		}
 	})
-}
-
-func TestACanaryNeedsFeatureLevelFive(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.EnableHandovers()
-	w.ThreeWebs(nil)
-	w.WantRefusal(w.Update("web", canaryOf("web:2", 1)), errdefs.IsFailedPrecondition, "a canary needs feature level 5", "")
 }
 
 func TestCanariesAndRotationsExcludeEachOther(t *testing.T) {

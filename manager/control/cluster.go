@@ -59,7 +59,7 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 	}
 	for m := range snap.Members() {
 		if store.IsWitness(m) {
-			resp.Witness = display.NodeName(snap.Node(idOf(m.GetNode())))
+			resp.Witness = display.NodeName(snap.Node(id.Of(m.GetNode())))
 			continue
 		}
 		resp.ManagerAddresses = append(resp.ManagerAddresses, m.GetAddress())

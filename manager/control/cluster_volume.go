@@ -50,7 +50,7 @@ func (a *admission) prepareNodePlugin() error {
 	case !a.networks.isEmpty():
 	case a.old == nil && len(a.template.GetNetworks()) == 0:
 		a.networks.add = host
-	case len(had) == 1 && a.tx.Network(idOf(had[0].GetNetwork())).GetSpec().GetName() == clusterspec.IsolatedNetwork:
+	case len(had) == 1 && a.tx.Network(id.Of(had[0].GetNetwork())).GetSpec().GetName() == clusterspec.IsolatedNetwork:
 		a.networks = networkEdit{remove: []string{clusterspec.IsolatedNetwork}, add: host}
 	}
 	return nil

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -53,7 +52,7 @@ func (s *Server) compromisedNode(ctx context.Context, snap *store.Snapshot, ref 
 		return x, err
 	}
 	for _, c := range snap.Cluster().GetCondemnation().GetNodes() {
-		if x := idOf(c.GetNode()); ref == c.GetName() || ref == x.String() || ref == x.Short() {
+		if x := id.Of(c.GetNode()); ref == c.GetName() || ref == x.String() || ref == x.Short() {
 			return x, nil
 		}
 	}
@@ -109,7 +108,7 @@ func (s *Server) demote(tx *store.Tx, n *modelv1.Node, ref string) (warnings []s
 	}
 	n = proto.CloneOf(n)
 	n.Spec.Role = worker
-	n.LeaveForced = tx.FeatureLevel() >= featurelevel.Sixth // no minimum keeps a task that only a manager may run
+	n.LeaveForced = true // no minimum keeps a task that only a manager may run
 	managers := countOtherManagers(tx, n)
 	if err := s.checkRemainingManagers(n, ref, managers); err != nil {
 		return nil, err
@@ -145,7 +144,7 @@ func refuseTokens(c *modelv1.Cluster) error {
 // checkPromotion returns an error if the node may be compromised.
 func checkPromotion(c *modelv1.Cluster, x id.ID, ref string) error {
 	for _, n := range c.GetCondemnation().GetNodes() {
-		if idOf(n.GetNode()) == x {
+		if id.Of(n.GetNode()) == x {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s may be compromised and cannot be promoted: the keys and tokens that it had are still being replaced", ref),
 				`wait until they are replaced; "ctl swarm ca" shows the progress`)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -61,7 +61,7 @@ func TestACompromisedManagerIsDemotedAndJoinTokensAreDisabled(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 may be compromised", "ctl swarm ca")
 	_, err = w.AbortRootRotation(w.Ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the rotation of the root CA cannot be aborted: manager dev02 may be compromised", "ctl swarm ca --rotate")
-	x := idOf(secret.GetToken().GetId())
+	x := id.Of(secret.GetToken().GetId())
 	if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return RevokeToken(tx, x, "because") }); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,6 @@ func TestARotatorCanOnlyRotate(t *testing.T) {
 func TestNoMinimumKeepsATaskOnACompromisedManager(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 	if _, err := w.ReportCompromised("dev02", false); err != nil || !w.snapshot().Node(num(2)).GetLeaveForced() {
 		t.Errorf("got %v, %v; want that the tasks are forced to leave", w.snapshot().Node(num(2)), err)
 	}

@@ -176,15 +176,6 @@ func (s *Server) snapshot() *store.Snapshot { return s.cfg.DB.Snapshot() }
 // behind log time.
 func now(snap *store.Snapshot) int64 { return snap.Now().UnixNano() }
 
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, err := id.FromBytes(b)
-	if err != nil {
-		return id.ID{}
-	}
-	return x
-}
-
 // change makes the change that msg requests, see [request.Change].
 func (s *Server) change(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, error) {
 	return request.Change(ctx, s.cfg.DB, msg, prepare, fn)
@@ -196,7 +187,7 @@ func idOrError[T interface{ GetId() []byte }](found T, err error) (id.ID, error)
 	if err != nil {
 		return id.ID{}, err
 	}
-	return idOf(found.GetId()), nil
+	return id.Of(found.GetId()), nil
 }
 
 // callerName returns the name of the caller for the records of a change.

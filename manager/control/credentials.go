@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/store"
@@ -64,7 +65,7 @@ func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth
 		return nil
 	}
 	registry := func(number uint64) string {
-		return registryOf(tx.Revision(idOf(svc.GetId()), number).GetTemplate().GetContainer().GetImage())
+		return registryOf(tx.Revision(id.Of(svc.GetId()), number).GetTemplate().GetContainer().GetImage())
 	}
 	if err := validateCredentials(svc.GetSpec(), fresh, registry(svc.GetTarget())); err != nil {
 		return err

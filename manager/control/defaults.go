@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -33,30 +33,14 @@ var defaultsChanges = [][]string{
 	},
 }
 
-// swarmDefaults returns the version of the defaults that the swarm gives to new services.
-func swarmDefaults(snap *store.Snapshot) uint32 {
-	if snap.FeatureLevel() < featurelevel.Second {
-		return 0
-	}
-	return clusterspec.ContainerDefaults(snap.Cluster().GetSpec())
-}
-
 // defaultsWarnings returns a warning for an update that asks for the latest defaults, if the swarm withholds them.
 func defaultsWarnings(tx *store.Tx, svc *modelv1.Service) []string {
-	has, latest := defaultsOf(tx, svc), featurelevel.LatestDefaults(tx.FeatureLevel())
-	if tx.FeatureLevel() < featurelevel.Third || has >= latest {
+	has := defaultsOf(tx, svc)
+	if has >= clusterspec.LatestDefaults {
 		return nil
 	}
 	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,
-		svc.GetSpec().GetName(), has, latest)}
-}
-
-// omitNoNewPrivileges keeps that setting from being added below the feature level that stores it. There, no container
-// has new privileges. The caller owns next, which may be nil.
-func omitNoNewPrivileges(level uint32, next, running *modelv1.TaskTemplate) {
-	if c := next.GetContainer(); c != nil && level < featurelevel.Third && !running.GetContainer().GetNoNewPrivileges() {
-		c.NoNewPrivileges = false
-	}
+		svc.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
 }
 
 // changesSince returns the changes between two versions of the defaults.
@@ -70,5 +54,5 @@ func changesSince(old, now uint32) []string {
 
 // defaultsOf returns the version of the defaults in the target revision of a service.
 func defaultsOf(tx *store.Tx, svc *modelv1.Service) uint32 {
-	return tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetDefaults()
+	return tx.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetDefaults()
 }

@@ -7,17 +7,10 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-func (w *world) raiseTo(level uint32) {
-	w.Helper()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
-}
 
 func (w *world) setContainerDefaults(n uint32) error {
 	_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ContainerDefaults: n}})
@@ -58,16 +51,13 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 		req.Spec.Name = name
 		w.Create(req)
 	}
-	want := func(name string, defaults, level uint32) {
+	want := func(name string, defaults uint32) {
 		t.Helper()
 		svc := w.snapshot().ServiceByName(name)
-		if r := w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
-			t.Errorf("%s has defaults %d for agents of level %d, want %d and %d", name, r.GetTemplate().GetDefaults(), r.GetFeatureLevel(), defaults, level)
+		if r := w.snapshot().Revision(id.Of(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults {
+			t.Errorf("%s has defaults %d, want %d", name, r.GetTemplate().GetDefaults(), defaults)
 		}
 	}
-	w.raiseTo(featurelevel.Second)
-	w.WantRefusal(w.setContainerDefaults(2), errdefs.IsFailedPrecondition, "container defaults needs feature level 3", rpc.FeatureLevelHint)
-	w.raiseTo(featurelevel.Third)
 	w.WantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 4: at most 3", "")
 
 	create("before")
@@ -77,41 +67,35 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 	set(2)
 	set(0) // from a client that does not know the setting
 	create("after")
-	want("before", 1, featurelevel.Second)
-	want("after", 2, featurelevel.Third)
+	want("before", 1)
+	want("after", 2)
 
-	if resp := w.askForLatestDefaults("before"); len(resp.GetWarnings()) > 0 || !strings.Contains(strings.Join(resp.GetDefaultsChanged(), "\n"), "setuid") {
-		t.Errorf("the answer is %v, want the changes of version 2 and no warning", resp)
+	if resp := w.askForLatestDefaults("before"); !strings.Contains(strings.Join(resp.GetDefaultsChanged(), "\n"), "setuid") {
+		t.Errorf("the answer is %v, want the changes of version 2", resp)
 	}
-	want("before", 2, featurelevel.Third)
+	want("before", 2)
 
 	set(1)
 	create("strict")
 	w.askForLatestDefaults("after")
-	want("strict", 1, featurelevel.Second)
-	want("after", 2, featurelevel.Third)
+	want("strict", 1)
+	want("after", 2)
 }
 
-func TestAServiceGetsTheHelperForChecksOnlyAtLevelSixAndOnRequest(t *testing.T) {
+func TestAServiceGetsTheHelperForChecksOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseTo(featurelevel.Fifth)
 	if err := w.setContainerDefaults(2); err != nil {
 		t.Fatal(err)
 	}
 	w.Create(web())
-	want := func(defaults, level uint32) {
+	want := func(defaults uint32) {
 		t.Helper()
 		svc := w.snapshot().ServiceByName("web")
-		if r := w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
-			t.Errorf("got defaults %d for agents of level %d, want %d and %d", r.GetTemplate().GetDefaults(), r.GetFeatureLevel(), defaults, level)
+		if r := w.snapshot().Revision(id.Of(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults {
+			t.Errorf("got defaults %d, want %d", r.GetTemplate().GetDefaults(), defaults)
 		}
 	}
-	w.WantRefusal(w.setContainerDefaults(3), errdefs.IsFailedPrecondition, "version 3 of the container defaults needs feature level 6", rpc.FeatureLevelHint)
-	if got := w.askForLatestDefaults("web").GetWarnings(); len(got) > 0 {
-		t.Errorf("warnings %q, want none about a version that the swarm cannot have", got)
-	}
-	w.raiseTo(featurelevel.Sixth)
 	if got := w.askForLatestDefaults("web").GetWarnings(); len(got) != 1 || !strings.Contains(got[0], "makes version 3 available") {
 		t.Errorf("warnings %q, want one about version 3", got)
 	}
@@ -121,32 +105,19 @@ func TestAServiceGetsTheHelperForChecksOnlyAtLevelSixAndOnRequest(t *testing.T) 
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Hostname = "shop" }); err != nil {
 		t.Fatal(err)
 	}
-	want(2, featurelevel.Third)
+	want(2)
 	if got := w.askForLatestDefaults("web").GetDefaultsChanged(); len(got) != 1 || !strings.Contains(got[0], "--no-health-helper") {
 		t.Errorf("the changes are %q, want only the helper", got)
 	}
-	want(3, featurelevel.Sixth)
+	want(3)
 }
 
-func TestNoNewPrivilegesIsStoredFromLevelThree(t *testing.T) {
+func TestNoNewPrivilegesOutlastsNewerDefaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseTo(featurelevel.Second)
 	req := web()
 	req.Template.Container.NoNewPrivileges = true
 	w.Create(req)
-	forbid := func(revision uint64, stored bool) {
-		t.Helper()
-		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.NoNewPrivileges = true }); err != nil {
-			t.Fatal(err)
-		}
-		if v := w.View("web"); v.GetService().GetTarget() != revision || v.GetTemplate().GetContainer().GetNoNewPrivileges() != stored {
-			t.Errorf("revision %d is %v, want revision %d with no_new_privileges %t", v.GetService().GetTarget(), v.GetTemplate(), revision, stored)
-		}
-	}
-	forbid(1, false)
-	w.raiseTo(featurelevel.Third)
-	forbid(2, true)
 	if err := w.setContainerDefaults(2); err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -41,10 +39,7 @@ func withRequestedRole(n *modelv1.Node) *modelv1.Node {
 // A request that evicts a task sets the deadline. Otherwise only a repeated command changes it. Without a deadline of its
 // own, a repeated drain can only shorten the time, because its client may cut the power next.
 func leaveBy(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.UpdateNodeRequest) int64 {
-	if snap.FeatureLevel() < featurelevel.Fourth {
-		return 0
-	}
-	old, evictions := snap.Node(idOf(n.GetId())), display.NewEvictions(snap)
+	old, evictions := snap.Node(id.Of(n.GetId())), display.NewEvictions(snap)
 	before, after := evictions.Staying(withRequestedRole(old)), evictions.Staying(withRequestedRole(n))
 	drains := msg.GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN
 	switch requested := requestedLeaveBy(snap, msg); {
@@ -77,7 +72,7 @@ func requestedLeaveBy(snap *store.Snapshot, msg *controlv1.UpdateNodeRequest) in
 	return snap.Now().UnixNano() + deadline
 }
 
-// leaveWarnings names the tasks that must leave the changed node n and leave data there, or find no other node. snap has the node before the change.
+// leaveWarnings names the tasks that must leave the changed node n and find no other node. snap has the node before the change.
 func leaveWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string) {
 	type place struct {
 		service id.ID
@@ -85,8 +80,7 @@ func leaveWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string) {
 	}
 	n, leaving := withRequestedRole(n), make(map[place]bool)
 	var services []id.ID
-	tasks := display.NewEvictions(snap).Staying(n)
-	for _, t := range tasks {
+	for _, t := range display.NewEvictions(snap).Staying(n) {
 		if t.Slot != 0 { // a task of a global service needs no other node
 			leaving[place{t.Service, t.Slot}], services = true, append(services, t.Service)
 		}
@@ -111,23 +105,5 @@ func leaveWarnings(snap *store.Snapshot, n *modelv1.Node) (warnings []string) {
 	for _, e := range stranded.effects() {
 		warnings = append(warnings, strings.TrimSuffix(e.GetText(), "."))
 	}
-	return append(warnings, dataWarnings(snap, n, tasks)...)
-}
-
-// dataWarnings names the local volumes that tasks leave on n.
-func dataWarnings(snap *store.Snapshot, n *modelv1.Node, tasks []*store.Task) (warnings []string) {
-	users := make(map[string][]*store.Task)
-	for _, t := range tasks {
-		for _, name := range reconcile.LocalVolumes(snap, t) {
-			if !t.Held() && !slices.Contains(users[name], t) {
-				users[name] = append(users[name], t)
-			}
-		}
-	}
-	for name, tasks := range users {
-		warnings = append(warnings, fmt.Sprintf("on another node, %s will start without the data of volume %s, which stays on %s",
-			display.TaskNames(snap, tasks), name, display.NodeName(n)))
-	}
-	slices.Sort(warnings)
 	return warnings
 }

@@ -11,8 +11,6 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -21,9 +19,8 @@ import (
 const never = time.Duration(math.MaxInt64)
 
 // newDrainWorld returns three managers with the label disk and a task of web each, which needs the label and the role.
-func newDrainWorld(t *testing.T, level uint32, perNode uint64) *world {
+func newDrainWorld(t *testing.T, perNode uint64) *world {
 	w := readyWorld(t)
-	w.raiseTo(level)
 	for _, ref := range []string{"dev01", "dev02", "dev03"} {
 		w.changeNode(&controlv1.UpdateNodeRequest{Ref: ref, LabelsAdd: map[string]string{"disk": "ssd"}})
 	}
@@ -107,7 +104,7 @@ func TestTheDeadlineOfANodeFollowsTheRequestsThatEvictItsTasks(t *testing.T) {
 		{"a drain after a label", 0, requests{nodeChange("remove label", -1), nodeChange("drain")}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newDrainWorld(t, featurelevel.Fourth, 0)
+			w := newDrainWorld(t, 0)
 			if err := w.setDrainDeadline(tt.swarm); err != nil {
 				t.Fatal(err)
 			}
@@ -127,7 +124,6 @@ func TestARepeatedDrainOfAnEmptyNodeChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := readyWorld(t)
-		w.raiseTo(featurelevel.Fourth)
 		first := w.changeNode(nodeChange("drain", time.Minute)).GetNode().GetNode().GetMeta().GetVersion()
 		w.Pass(time.Second)
 		if got := w.changeNode(nodeChange("drain", time.Minute)).GetNode().GetNode().GetMeta().GetVersion(); got != first {
@@ -136,15 +132,10 @@ func TestARepeatedDrainOfAnEmptyNodeChangesNothing(t *testing.T) {
 	})
 }
 
-func TestDeadlinesAreLimitedAndNeedFeatureLevelFour(t *testing.T) {
+func TestDeadlinesAreLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newDrainWorld(t, featurelevel.Third, 0)
-		w.WantRefusal(w.setDrainDeadline(time.Minute), errdefs.IsFailedPrecondition, "feature level 4", rpc.FeatureLevelHint)
-		if n := w.changeNode(nodeChange("drain", time.Minute)).GetNode().GetNode(); !isDrained(n) || n.GetLeaveBy() != 0 {
-			t.Errorf("below level 4, the node is %v; want a drained one without a deadline", n)
-		}
-		w.raiseTo(featurelevel.Fourth)
+		w := newDrainWorld(t, 0)
 		w.WantRefusal(w.setDrainDeadline(clusterspec.MaxDrainDeadline+1), errdefs.IsInvalidArgument, "at most 168h", "")
 		_, err := w.updateNode(nodeChange("drain", math.MaxInt64))
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "at most 168h", "")
@@ -170,7 +161,7 @@ func TestATaskMustLeaveUntilItHasEnded(t *testing.T) {
 	t.Parallel()
 	for _, change := range []string{"drain", "remove label"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newDrainWorld(t, featurelevel.Fourth, 0)
+			w := newDrainWorld(t, 0)
 			w.Pass(time.Minute) // a drain waits until new tasks have been monitored
 			if warnings := w.changeNode(nodeChange(change, time.Minute)).GetWarnings(); len(warnings) > 0 {
 				t.Errorf("%s with room elsewhere: warnings %q, want none", change, warnings)
@@ -190,7 +181,7 @@ func TestAChangeOfANodeNamesTheTasksThatFindNoOtherOne(t *testing.T) {
 	t.Parallel()
 	for _, change := range []string{"drain", "remove label", "demote"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newDrainWorld(t, featurelevel.Fourth, 1)
+			w := newDrainWorld(t, 1)
 			warnings := w.changeNode(nodeChange(change, time.Minute)).GetWarnings()
 			if !slices.ContainsFunc(warnings, func(text string) bool {
 				return strings.HasPrefix(text, "web.") && strings.Contains(text, " has no other node: ") && strings.Contains(text, "the maximum of 1 replica")
@@ -205,7 +196,6 @@ func TestThePreviewOfADrainShowsAllTasksAlsoIfTheSwarmHasADeadline(t *testing.T)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := readyWorld(t)
-		w.raiseTo(featurelevel.Fourth)
 		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.GetReplicated().Replicas = 6 })
 		w.Settle(nil)
 		if err := w.setDrainDeadline(time.Hour); err != nil {

@@ -143,8 +143,8 @@ func (d *dryRun) try(ctx context.Context, change *controlv1.TrialChange, image i
 		return d.snap.Try(func(tx *store.Tx) error { return tryVersion(tx, r.DeployFile, d.fileBytes) })
 	case *controlv1.TrialChange_CreateService:
 		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
-		return d.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {
-			_, err := createService(tx, idOf(svc.GetId()), r.CreateService, image)
+		return d.changeService(ctx, svc, r.CreateService.GetTemplate(), r.CreateService.GetStack(), func(tx *store.Tx) error {
+			_, err := createService(tx, id.Of(svc.GetId()), r.CreateService, image)
 			return err
 		})
 	case *controlv1.TrialChange_UpdateService:
@@ -168,18 +168,18 @@ func (d *dryRun) updateService(ctx context.Context, msg *controlv1.UpdateService
 	msg.Version = svc.GetMeta().GetVersion() // clients repeat an update after a conflict
 	// An update compares passwords with the stored ones, so its refusals could confirm the guess of a viewer.
 	volumespec.ReplacePasswords(msg.GetTemplate(), id.New().String())
-	return d.changeService(ctx, svc, templateToCheck(d.snap, svc, msg), func(tx *store.Tx) error {
-		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg, image)
+	return d.changeService(ctx, svc, templateToCheck(d.snap, svc, msg), msg.GetStack(), func(tx *store.Tx) error {
+		_, _, err := applyUpdate(tx, id.Of(svc.GetId()), msg, image)
 		return err
 	})
 }
 
 // changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
-func (d *dryRun) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
+func (d *dryRun) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, stack *controlv1.StackContext, change func(*store.Tx) error) (*store.Snapshot, error) {
 	return d.snap.Try(func(tx *store.Tx) error {
 		if err := change(tx); err != nil || len(d.brokenRules) > 0 {
 			return err
 		}
-		return inSetting(volumesSetting, d.volumes.CheckAndPin(ctx, tx, svc, next))
+		return inSetting(volumesSetting, d.volumes.CheckAndPin(ctx, tx, svc, next, stack))
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
@@ -72,7 +73,7 @@ func TestADryRunHasALimit(t *testing.T) {
 func TestADryRunUsesNoStoredPassword(t *testing.T) {
 	t.Parallel()
 	w := shareWorld(t)
-	x := idOf(w.View("web").GetService().GetId())
+	x := id.Of(w.View("web").GetService().GetId())
 	optionsIn := func(snap *store.Snapshot) string {
 		return snap.Revision(x, snap.Service(x).GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetVolumeOptions()["o"]
 	}

@@ -37,7 +37,7 @@ func exclusiveWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec) []string
 
 // checkNoExclusiveTask returns an error if a container of an exclusive service may run on a node that is to be removed.
 func checkNoExclusiveTask(snap *store.Snapshot, n *modelv1.Node, ref string) error {
-	for t := range snap.TasksByNode(idOf(n.GetId())) {
+	for t := range snap.TasksByNode(id.Of(n.GetId())) {
 		if !snap.MayRun(t) {
 			continue
 		}

@@ -27,24 +27,9 @@ func (w *world) endLeases(node byte) {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_LeaseEnded{LeaseEnded: &logv1.LeaseEnded{Node: num(node).Bytes()}}})
 }
 
-func TestExclusiveServicesNeedFeatureLevelTwo(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 3)
-	_, err := w.CreateService(w.Ctx(), database())
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting exclusive needs feature level 2, and the swarm is at level 1", "--feature-level latest")
-	_, err = w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(time.Minute)}})
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the exclusive grace period needs feature level 2", "--feature-level latest")
-	w.RaiseToLevelTwo()
-	x := w.Create(database())
-	if got := w.snapshot().Revision(x, 1).GetFeatureLevel(); got != 2 { // older agents would start its containers without a guard
-		t.Errorf("the revision needs nodes of feature level %d, want 2", got)
-	}
-}
-
 func TestInvalidExclusiveServicesAreRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	const startFirst = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 	for name, tt := range map[string]struct {
 		want   string
@@ -72,7 +57,6 @@ func TestFewManagersCauseAWarning(t *testing.T) {
 	t.Parallel()
 	for managers, want := range map[byte]string{1: "the loss of the only manager stops those of service db", 2: "the loss of one of the two managers", 3: ""} {
 		w := newWorld(t, managers)
-		w.RaiseToLevelTwo()
 		resp, err := w.CreateService(w.Ctx(), database())
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +70,6 @@ func TestFewManagersCauseAWarning(t *testing.T) {
 func TestTwoManagersGetTheAdviceToUseAWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.RaiseToLevelTwo()
 	w.Node(4, worker)
 	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	resp, err := w.CreateService(w.Ctx(), database())
@@ -100,7 +83,6 @@ func TestAHeldSlotShowsWhenItsSuccessorStarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		w.RaiseToLevelTwo()
 		w.Node(4, worker)
 		w.Task(50, w.Create(database()), 1, 4, taskstate.Running)
 		w.MarkDown(4, w.snapshot().Now().Add(-13*time.Second-time.Millisecond).UnixNano())
@@ -127,7 +109,6 @@ func TestAHeldSlotShowsWhenItsSuccessorStarts(t *testing.T) {
 func TestANodeWithAnExclusiveContainerStays(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	w.Node(4, worker)
 	w.Task(50, w.Create(database()), 1, 4, taskstate.Running)
 	remove := func() error {
@@ -147,7 +128,6 @@ func TestANodeWithAnExclusiveContainerStays(t *testing.T) {
 func TestTheNameOfAnExclusiveServiceIsFreeAfterItsContainers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	x := w.Create(database())
 	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 		t.Fatal(err)
@@ -163,7 +143,6 @@ func TestTheNameOfAnExclusiveServiceIsFreeAfterItsContainers(t *testing.T) {
 func TestTheExclusiveGracePeriodIsLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	for grace, valid := range map[time.Duration]bool{time.Millisecond: false, 100 * time.Millisecond: true, time.Hour: true, 2 * time.Hour: false, -1: false} {
 		_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(grace)}})
 		if (err == nil) != valid || err != nil && !strings.Contains(err.Error(), "exclusive grace") {

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -20,9 +19,8 @@ import (
 func TestTheRevisionToWhichASlotCanReturnIsInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		node := proto.CloneOf(w.Snapshot().Node(swarmtest.Num(1)))
-		node.Description.FeatureLevel, node.Description.WireguardKey = featurelevel.Fifth, []byte("key")
+		node.Description.WireguardKey = []byte("key")
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.GetId(), Description: node.GetDescription(), Status: node.GetStatus()}}})
 		req := swarmtest.Web()
 		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}

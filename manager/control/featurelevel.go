@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -22,7 +23,7 @@ func featureLevelStatus(snap *store.Snapshot) *controlv1.FeatureLevelStatus {
 	}
 	for m := range snap.Members() {
 		if has := featurelevel.OfMember(m); has < known.Newest {
-			status.ManagersBelow = append(status.ManagersBelow, nodeFeatureLevel(snap.Node(idOf(m.GetNode())), m.GetNode(), has))
+			status.ManagersBelow = append(status.ManagersBelow, nodeFeatureLevel(snap.Node(id.Of(m.GetNode())), m.GetNode(), has))
 		}
 	}
 	for n := range snap.Nodes() {
@@ -44,7 +45,7 @@ func nodeFeatureLevel(n *modelv1.Node, x []byte, level uint32) *controlv1.NodeFe
 }
 
 // RaiseFeatureLevel raises the feature level of the cluster to the highest one that every
-// manager supports. It is idempotent, so it needs no request id.
+// manager supports. The level never falls, so the call needs no request id.
 func (s *Server) RaiseFeatureLevel(ctx context.Context, _ *controlv1.RaiseFeatureLevelRequest) (*controlv1.RaiseFeatureLevelResponse, error) {
 	level, unchanged, err := s.cfg.Group.RaiseFeatureLevel(ctx)
 	if err != nil {

@@ -6,7 +6,10 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -16,16 +19,12 @@ import (
 func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.Create(web())
-	if got := w.View("web").GetTemplate().GetDefaults(); got != 0 {
-		t.Fatalf("defaults at feature level 1 = %d, want 0, the only ones that agents of the first release support", got)
-	}
-	w.RaiseToLevelTwo()
+	w.storeWithoutDefaults("web")
 	later := web()
 	later.Spec.Name = "later"
 	w.Create(later)
 	if got := w.View("later").GetTemplate().GetDefaults(); got != 1 {
-		t.Errorf("defaults of a service created at feature level 2 = %d, want 1", got)
+		t.Errorf("defaults of a new service = %d, want 1", got)
 	}
 	change := func(latest bool) *controlv1.UpdateServiceResponse {
 		v := w.View("web")
@@ -50,18 +49,12 @@ func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 	if resp := change(true); len(resp.GetDefaultsChanged()) > 0 {
 		t.Errorf("a second request for the latest defaults reports the changes %q, want none", resp.GetDefaultsChanged())
 	}
-	snap := w.snapshot()
-	svc := snap.ServiceByName("web")
-	if got := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetFeatureLevel(); got != 2 {
-		t.Errorf("the revision needs feature level %d, want 2", got)
-	}
 }
 
 func TestTheLatestDefaultsCanBeRequestedAlone(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.Create(web())
-	w.RaiseToLevelTwo()
+	w.storeWithoutDefaults("web")
 	v := w.View("web")
 	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
@@ -71,23 +64,6 @@ func TestTheLatestDefaultsCanBeRequestedAlone(t *testing.T) {
 	now := w.View("web")
 	if now.GetTemplate().GetDefaults() != 1 || now.GetTemplate().GetContainer().GetImage() != v.GetTemplate().GetContainer().GetImage() {
 		t.Errorf("template = %v, want the previous one with the latest defaults", now.GetTemplate())
-	}
-}
-
-func TestARevisionAboveTheClustersLevelIsRefused(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.Create(web())
-	v := w.View("web")
-	_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
-		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
-	})
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the latest defaults needs feature level 2") {
-		t.Errorf("latest defaults at feature level 1: got error %v, want FailedPrecondition", err)
-	}
-	err = w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Init = true })
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(rpc.HintOf(err), "--feature-level latest") {
-		t.Errorf("revision at feature level 1: got error %v (hint %q), want FailedPrecondition with a command as hint", err, rpc.HintOf(err))
 	}
 }
 
@@ -106,20 +82,20 @@ func TestFeatureLevelStatusListsOutdatedNodes(t *testing.T) {
 		}
 		return resp.GetFeatureLevel()
 	}
-	member(1, 2, 5)
-	if s := status(); s.GetLevel() != 1 || s.GetAvailable() != 1 || len(s.GetManagersBelow()) != 1 || s.GetManagersBelow()[0].GetHostname() != "dev02" || s.GetRaisedAt() != 0 {
-		t.Errorf("status = %v, want level 1 because of dev02", s)
+	member(1, 7, 5)
+	if s := status(); s.GetLevel() != 6 || s.GetAvailable() != 6 || len(s.GetManagersBelow()) != 1 || s.GetManagersBelow()[0].GetHostname() != "dev02" || s.GetRaisedAt() != 0 {
+		t.Errorf("status = %v, want level 6 because of dev02", s)
 	}
-	member(2, 2, 7)
-	if s := status(); s.GetAvailable() != 2 || len(s.GetManagersBelow()) != 0 || s.GetRaisedAt() != 7+24*3600*1e9 {
-		t.Errorf("status = %v, want level 2 available, to be raised one day after time 7", s)
+	member(2, 7, 7)
+	if s := status(); s.GetAvailable() != 7 || len(s.GetManagersBelow()) != 0 || s.GetRaisedAt() != 7+24*3600*1e9 {
+		t.Errorf("status = %v, want level 7 available, to be raised one day after time 7", s)
 	}
 	resp, err := w.Server.RaiseFeatureLevel(w.Ctx(), &controlv1.RaiseFeatureLevelRequest{RequestId: newRequestID()})
-	if err != nil || resp.GetLevel() != 2 || status().GetLevel() != 2 {
-		t.Errorf("RaiseFeatureLevel = %v, error %v; want level 2", resp, err)
+	if err != nil || resp.GetLevel() != 7 || status().GetLevel() != 7 {
+		t.Errorf("RaiseFeatureLevel = %v, error %v; want level 7", resp, err)
 	}
 	if s := status(); s.GetNodesBelowCount() != 2 || len(s.GetNodesBelow()) != 2 {
-		t.Errorf("status = %v, want the two nodes whose agents have not reported level 2", s)
+		t.Errorf("status = %v, want the two nodes whose agents have not reported level 7", s)
 	}
 }
 
@@ -138,49 +114,82 @@ func TestAWorkerOfAnOlderVersionCannotBecomeAManager(t *testing.T) {
 		_, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev02", Role: role.Enum()})
 		return err
 	}
-	describe("0.1.0", 0)
+	describe("0.4.0", featurelevel.Floor)
 	if err := errors.Join(promote(manager), promote(worker)); err != nil {
-		t.Errorf("at feature level 1: %v", err)
+		t.Errorf("at the floor: %v", err)
 	}
-	w.RaiseToLevelTwo()
-	w.WantRefusal(promote(manager), errdefs.IsFailedPrecondition, "node dev02 cannot become a manager: it runs version 0.1.0, and the swarm uses feature level 2", "install the version of the managers")
-	describe("0.2.0", 2)
+	w.raiseToSeventh()
+	w.WantRefusal(promote(manager), errdefs.IsFailedPrecondition, "node dev02 cannot become a manager: it runs version 0.4.0, and the swarm uses feature level 7", "install the version of the managers")
+	describe("0.5.0", featurelevel.Seventh)
 	if err := promote(manager); err != nil {
 		t.Errorf("after its upgrade: %v", err)
 	}
 }
 
-func TestHealthCheckNeedsTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	req := web()
-	req.Template.Container.Health = &modelv1.HealthCheck{Test: []string{"NONE"}}
-	_, err := w.CreateService(w.Ctx(), req)
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the setting container.health needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
-		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
-	}
-	w.RaiseToLevelTwo()
-	w.Create(req)
+func (w *world) raiseToSeventh() {
+	w.Helper()
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Seventh}}})
 }
 
-func TestSettingsForNameResolutionNeedTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
+// storeWithoutDefaults creates a service with version 0 of the container defaults, as the first release has stored it.
+func (w *world) storeWithoutDefaults(name string) {
+	w.Helper()
 	req := web()
-	req.Template.Container.Dns = &modelv1.DNSConfig{Options: []string{"rotate"}}
-	_, err := w.CreateService(w.Ctx(), req)
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the setting container.dns needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
-		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
-	}
-	w.RaiseToLevelTwo()
-	w.Create(req)
+	req.Spec.Name = name
+	w.EditStoredTemplate(w.Create(req), func(t *modelv1.TaskTemplate) { t.Defaults = 0 })
 }
 
-func TestATakenNameIsRefusedBeforeTheFeatureLevel(t *testing.T) {
+// TestANewRevisionNeedsAnAgentAtTheFloor: a manager that was downgraded accepts older agents, and must not give them the revision.
+func TestANewRevisionNeedsAnAgentAtTheFloor(t *testing.T) {
 	t.Parallel()
-	w, again := newWorld(t, 1), web()
-	w.Create(web())
-	again.Template.Container.Init = true
-	_, err := w.CreateService(w.Ctx(), again)
-	w.WantRefusal(err, errdefs.IsAlreadyExists, "service web already exists", "")
+	w := newWorld(t, 1)
+	service := w.Create(web())
+	run, err := w.RunService(w.Ctx(), &controlv1.RunServiceRequest{RequestId: newRequestID(), Ref: "web"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, x := range map[string]id.ID{"service": service, "one-off job": id.Of(run.GetId())} {
+		if got := w.snapshot().Revision(x, 1).GetFeatureLevel(); got != featurelevel.Floor {
+			t.Errorf("the revision of the %s needs agents of level %d, want %d", name, got, featurelevel.Floor)
+		}
+	}
+}
+
+func TestASettingAboveTheLevelOfTheSwarmIsRefusedAndThenWaitsForItsAgents(t *testing.T) {
+	t.Parallel()
+	w, req := newWorld(t, 1), web()
+	req.Template.Container.Mounts = []*modelv1.Mount{
+		{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data", VolumeOptions: map[string]string{"sharing": "all"}},
+	}
+	_, err := w.CreateService(w.Ctx(), req)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the volume option sharing needs feature level 7, and the swarm is at level 6", rpc.FeatureLevelHint)
+	w.raiseToSeventh()
+	if got := w.Create(req); w.snapshot().Revision(got, 1).GetFeatureLevel() != featurelevel.Seventh {
+		t.Errorf("got %v, want a revision for agents of level 7", w.snapshot().Revision(got, 1))
+	}
+}
+
+func TestTheCheckOfTheSwarmAsksForTheRiseThatTurnsOnTheCheckOfAddresses(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	asks := func() bool {
+		resp, err := w.CheckSwarm(w.Ctx(), &controlv1.CheckSwarmRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Contains(resp.String(), "the swarm is at feature level")
+	}
+	atFloor := asks()
+	if w.ReopenBelowFloor(3); atFloor || !asks() {
+		t.Errorf("the check asks for the rise at the floor: %v, and below: %v; want false and true", atFloor, asks())
+	}
+}
+
+// TestOnlyChangedSettingsCountForTheLevel: a leader of the previous release stores the settings that it does not know.
+func TestOnlyChangedSettingsCountForTheLevel(t *testing.T) {
+	t.Parallel()
+	got := changedSettings(&modelv1.ClusterSpec{DrainDeadline: 1, Lease: 1}, &modelv1.ClusterSpec{DrainDeadline: 1, Lease: 2, TaskHistory: 3})
+	if want := (&modelv1.ClusterSpec{Lease: 2, TaskHistory: 3}); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -58,21 +57,9 @@ func fileTypeOf(kind modelv1.FileKind) fileType {
 // storeKind returns the kind of the objects in the store.
 func (ft fileType) storeKind() logv1.Kind { return store.KindOfFile(ft.kind) }
 
-// checkLevel returns an error if the cluster has not reached the feature level of secrets and
-// configs.
-func (ft fileType) checkLevel(snap *store.Snapshot) error {
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel(ft.name+"s need", featurelevel.Second, has)
-	}
-	return nil
-}
-
 // find returns the secret or config to which ref refers. One that was removed has no name, but its
 // id is valid until it is deleted.
 func (ft fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) {
-	if err := ft.checkLevel(snap); err != nil {
-		return nil, err
-	}
 	if ref == "" {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a %s must be named", ft.name)
 	}
@@ -87,7 +74,7 @@ func (ft fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error)
 	var matches lookup.Matches[*modelv1.File]
 	similar := ""
 	for f := range snap.Files(ft.kind) {
-		matches.Add(f, idOf(f.GetId()), ref)
+		matches.Add(f, id.Of(f.GetId()), ref)
 		if name := f.GetSpec().GetName(); strings.EqualFold(name, ref) && !f.GetRemoving() {
 			similar = name
 		}
@@ -105,12 +92,9 @@ func (ft fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *control
 	if err := lookup.CheckFilter(ft.name+"s", f, "ids", "names", "labels"); err != nil {
 		return nil, nil, nil, err
 	}
-	if err := ft.checkLevel(snap); err != nil {
-		return nil, nil, nil, err
-	}
 	p, later := pager{page: page}, ft.laterVersions(snap)
 	for v := range snap.Files(ft.kind) {
-		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !lookup.IDPasses(idOf(v.GetId()), f.GetIds()) || !lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) ||
+		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !lookup.IDPasses(id.Of(v.GetId()), f.GetIds()) || !lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) ||
 			!lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) {
 			continue
 		}
@@ -126,12 +110,7 @@ func (ft fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *control
 
 // createFile creates a secret or config. Its errors never contain the data.
 func (s *Server) createFile(ctx context.Context, ft fileType, msg request.Message, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
-	check := func(snap *store.Snapshot) (id.ID, error) {
-		if err := ft.checkLevel(snap); err != nil {
-			return id.ID{}, err
-		}
-		return id.New(), filespec.Check(ft.kind, spec, data)
-	}
+	check := func(*store.Snapshot) (id.ID, error) { return id.New(), filespec.Check(ft.kind, spec, data) }
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
 		return ft.create(tx, &modelv1.File{Id: x.Bytes(), Spec: spec, Data: data}, len(data))
 	})
@@ -149,7 +128,7 @@ func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
 		return err
 	}
 	f.Kind = ft.kind
-	if err := errors.Join(tx.Claim(ft.claim, name, idOf(f.GetId())), tx.PutFile(f)); err != nil {
+	if err := errors.Join(tx.Claim(ft.claim, name, id.Of(f.GetId())), tx.PutFile(f)); err != nil {
 		return err
 	}
 	return teams.AdmitFile(tx, ft.name, f.GetSpec(), size-len(f.GetData()))
@@ -243,7 +222,7 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 // retire deletes a secret or config without a name. While a service, a rollback or old tasks can need its data, the store
 // keeps it.
 func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
-	x := idOf(f.GetId())
+	x := id.Of(f.GetId())
 	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) }); err != nil {
 		return err
 	}

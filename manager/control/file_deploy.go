@@ -10,13 +10,11 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -31,7 +29,7 @@ func (s *Server) CompareFile(ctx context.Context, msg *controlv1.CompareFileRequ
 		return nil, err
 	}
 	// A deployment then stops before its first change.
-	if _, err := snap.Try(func(tx *store.Tx) error { return checkBackupLoginRotation(ctx, tx, named, msg.GetData()) }); err != nil {
+	if _, err := snap.Try(func(tx *store.Tx) error { return checkBackupSecret(ctx, tx, named, msg.GetData()) }); err != nil {
 		return nil, err
 	}
 	return &controlv1.CompareFileResponse{Version: ft.versionWithData(snap, named, msg.GetData()).GetId()}, nil
@@ -47,7 +45,7 @@ func (s *Server) DeployFile(ctx context.Context, msg *controlv1.DeployFileReques
 			return id.ID{}, err
 		}
 		if stored := ft.versionWithData(snap, named, data); stored != nil {
-			return idOf(stored.GetId()), nil
+			return id.Of(stored.GetId()), nil
 		}
 		return id.New(), filespec.Check(ft.kind, named.GetSpec(), data)
 	}
@@ -56,14 +54,14 @@ func (s *Server) DeployFile(ctx context.Context, msg *controlv1.DeployFileReques
 		if err != nil {
 			return err
 		}
-		if err := checkBackupLoginRotation(ctx, tx, named, data); err != nil {
+		if err := checkBackupSecret(ctx, tx, named, data); err != nil {
 			return err
 		}
 		switch {
-		case idOf(named.GetId()) == next:
+		case id.Of(named.GetId()) == next:
 			return markDeployed(tx, named)
 		case subtle.ConstantTimeCompare(named.GetData(), data) == 1: // another deployment has just stored the same data
-			return unchangedError{idOf(named.GetId())}
+			return unchangedError{id.Of(named.GetId())}
 		case !bytes.Equal(named.GetId(), msg.GetReplaces()):
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s: another deployment or a rotation has just replaced its data", ft.name, named.GetSpec().GetName()),
 				"see what differs now with: ctl stack diff -c FILE STACK")
@@ -85,8 +83,8 @@ func tryVersion(tx *store.Tx, v *controlv1.TrialVersion, unwritten int) error {
 	if err != nil {
 		return err
 	}
-	ft, next := fileTypeOf(v.GetKind()), idOf(v.GetVersion())
-	if next == idOf(named.GetId()) {
+	ft, next := fileTypeOf(v.GetKind()), id.Of(v.GetVersion())
+	if next == id.Of(named.GetId()) {
 		return nil
 	}
 	if !slices.Contains(ft.versions(tx.Snapshot, named), next) {
@@ -97,10 +95,6 @@ func tryVersion(tx *store.Tx, v *controlv1.TrialVersion, unwritten int) error {
 
 // findNamed returns the version of a secret or config that has the name, for a deployment.
 func findNamed(snap *store.Snapshot, kind modelv1.FileKind, ref string) (*modelv1.File, error) {
-	// Reads and dry runs do not pass request.Change, which checks the level of a change.
-	if err := request.CheckNeed(snap, featurelevel.OfField(&controlv1.DeployFileRequest{}, "request_id")); err != nil {
-		return nil, err
-	}
 	if store.KindOfFile(kind) == 0 {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "file kind %d: want a secret or a config", kind)
 	}
@@ -118,7 +112,7 @@ func (ft fileType) versionWithData(snap *store.Snapshot, named *modelv1.File, da
 		f := snap.File(x)
 		switch {
 		case f == nil || subtle.ConstantTimeCompare(f.GetData(), data) == 0:
-		case x == idOf(named.GetId()):
+		case x == id.Of(named.GetId()):
 			return f
 		case found == nil || f.GetNumber() > found.GetNumber():
 			found = f
@@ -140,7 +134,7 @@ func markDeployed(tx *store.Tx, f *modelv1.File) error {
 // deployVersion moves the name from named to next, which has an id and the data. If a version with that id is stored, it
 // gets the name again, so that the services that have kept it need no update. unwritten is as in tryVersion.
 func (ft fileType) deployVersion(tx *store.Tx, named, next *modelv1.File, unwritten int) error {
-	name, x := named.GetSpec().GetName(), idOf(next.GetId())
+	name, x := named.GetSpec().GetName(), id.Of(next.GetId())
 	if err := cmp.Or(ft.refuseRotating(named), clustervolumes.CheckSecretDeployment(tx.Snapshot, named)); err != nil {
 		return err
 	}
@@ -162,7 +156,7 @@ func (ft fileType) deployVersion(tx *store.Tx, named, next *modelv1.File, unwrit
 	next.Kind, next.Spec, next.Number, next.Deployed = ft.kind, named.GetSpec(), fileNumber(named)+1, true
 	former := store.WithoutData(named)
 	former.Rotation = nil
-	err := errors.Join(tx.Release(ft.claim, name, idOf(named.GetId())), tx.Claim(ft.claim, name, x), tx.PutFile(next), ft.retire(tx, former))
+	err := errors.Join(tx.Release(ft.claim, name, id.Of(named.GetId())), tx.Claim(ft.claim, name, x), tx.PutFile(next), ft.retire(tx, former))
 	if err != nil || stored != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -29,7 +28,6 @@ func withConfig(name string) *modelv1.TaskTemplate {
 func newDeployWorld(t *testing.T) (*world, id.ID) {
 	t.Helper()
 	w := newFileWorld(t)
-	w.raiseTo(featurelevel.Sixth)
 	w.secret("key", "one")
 	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "conf"}, Data: []byte("a")}); err != nil {
 		t.Fatal(err)
@@ -42,7 +40,7 @@ func (w *world) conf() *modelv1.File { return w.snapshot().NamedFile(configs.kin
 func (w *world) tryDeployFile(named *modelv1.File, data string) (id.ID, error) {
 	resp, err := w.DeployFile(w.Ctx(), &controlv1.DeployFileRequest{
 		RequestId: newRequestID(), Kind: named.GetKind(), Ref: named.GetSpec().GetName(), Replaces: named.GetId(), Data: []byte(data)})
-	return idOf(resp.GetId()), err
+	return id.Of(resp.GetId()), err
 }
 
 func (w *world) deployConf(data string) id.ID {
@@ -62,7 +60,7 @@ func (w *world) wantConf(used, stored string) {
 		all = append(all, string(f.GetData()))
 	}
 	slices.Sort(all)
-	got := w.snapshot().File(idOf(w.View("web").GetTemplate().GetConfigs()[0].GetFile())).GetData()
+	got := w.snapshot().File(id.Of(w.View("web").GetTemplate().GetConfigs()[0].GetFile())).GetData()
 	if string(got) != used || strings.Join(all, " ") != stored {
 		w.Errorf("service web has the config %q, and the managers store %q; want %q and %q", got, all, used, stored)
 	}
@@ -72,7 +70,7 @@ func TestADeployedVersionGetsTheNameAndChangesNoService(t *testing.T) {
 	t.Parallel()
 	w, web := newDeployWorld(t)
 	second := w.deployConf("b")
-	if f := w.conf(); idOf(f.GetId()) != second || f.GetNumber() != 2 || filespec.IsRotated(f) {
+	if f := w.conf(); id.Of(f.GetId()) != second || f.GetNumber() != 2 || filespec.IsRotated(f) {
 		t.Errorf("the name belongs to %v, want the deployed version 2", f)
 	}
 	w.wantConf("a", "a b")
@@ -98,10 +96,10 @@ func TestOnlyVersionsThatAServiceCanNeedAreStored(t *testing.T) {
 func TestRevertedDataGetsItsStoredVersionBack(t *testing.T) {
 	t.Parallel()
 	w, _ := newDeployWorld(t)
-	first := idOf(w.conf().GetId())
+	first := id.Of(w.conf().GetId())
 	w.deployConf("b")
 	found, err := w.CompareFile(w.Ctx(), &controlv1.CompareFileRequest{Kind: configs.kind, Ref: "conf", Data: []byte("a")})
-	if err != nil || idOf(found.GetVersion()) != first {
+	if err != nil || id.Of(found.GetVersion()) != first {
 		t.Errorf("the comparison found %v, %v; want the first version", found, err)
 	}
 	if x := w.deployConf("a"); x != first || w.conf().GetNumber() != 3 || w.conf().GetRemoving() {
@@ -139,7 +137,7 @@ func TestARotationCountsUntilADeploymentHasItsData(t *testing.T) {
 	if !filespec.IsRotated(rotated) {
 		t.Error("the secret does not count as rotated after a rotation")
 	}
-	if x, err := w.tryDeployFile(rotated, "two"); err != nil || x != idOf(rotated.GetId()) || filespec.IsRotated(key()) {
+	if x, err := w.tryDeployFile(rotated, "two"); err != nil || x != id.Of(rotated.GetId()) || filespec.IsRotated(key()) {
 		t.Errorf("after a deployment with the same data: got %s, %v, rotated %v; want the same version, not rotated", x, err, filespec.IsRotated(key()))
 	}
 	w.rotateFor(web, "three")
@@ -192,14 +190,6 @@ func TestDataThatCannotBeDeployedIsRefused(t *testing.T) {
 		Spec: &modelv1.ClusterVolumeSpec{Name: "disk", Driver: "csi.test", Secrets: []*modelv1.VolumeSecret{{Key: "k", Secret: key.GetId()}}}}}})
 	w.WantDryRun([]*controlv1.TrialChange{{Request: &controlv1.TrialChange_DeployFile{DeployFile: &controlv1.TrialVersion{Kind: secrets.kind, Ref: "key", Size: 3}}}},
 		"0 : a deployment cannot change secret key, because volume disk uses it")
-}
-
-func TestDeployedDataNeedsFeatureLevelSix(t *testing.T) {
-	t.Parallel()
-	w := newFileWorld(t)
-	w.raiseTo(featurelevel.Fifth)
-	_, err := w.tryDeployFile(w.snapshot().File(w.secret("key", "one")), "two")
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "needs feature level 6", "")
 }
 
 func TestOnlyAnAdminDeploysTheLoginOfTheSwarmAndOnlyALogin(t *testing.T) {

@@ -23,13 +23,12 @@ import (
 func newFileWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	return w
 }
 
 func (w *world) trySecret(name, data string) (id.ID, error) {
 	resp, err := w.CreateSecret(w.Ctx(), &controlv1.CreateSecretRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: name}, Data: []byte(data)})
-	return idOf(resp.GetId()), err
+	return id.Of(resp.GetId()), err
 }
 
 func (w *world) secret(name, data string) id.ID {
@@ -57,7 +56,7 @@ func withSecrets(names ...string) *modelv1.TaskTemplate {
 
 func (w *world) tryServiceWith(name string, t *modelv1.TaskTemplate) (id.ID, error) {
 	resp, err := w.CreateService(w.Ctx(), &controlv1.CreateServiceRequest{RequestId: newRequestID(), Spec: &modelv1.ServiceSpec{Name: name}, Template: t})
-	return idOf(resp.GetId()), err
+	return id.Of(resp.GetId()), err
 }
 
 func (w *world) serviceWith(name string, t *modelv1.TaskTemplate) id.ID {
@@ -158,10 +157,6 @@ func TestSecretsAreChecked(t *testing.T) {
 	if largest > 1<<20 || largest < filespec.MaxConfigBytes {
 		t.Errorf("its transaction has %d bytes, want that it fits into a log entry", largest)
 	}
-	old := newWorld(t, 1)
-	if _, err := old.trySecret("key", "x"); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "secrets need feature level 2") {
-		t.Errorf("at feature level 1: %v", err)
-	}
 }
 
 func TestAServiceRefersToSecretsByID(t *testing.T) {
@@ -174,7 +169,7 @@ func TestAServiceRefersToSecretsByID(t *testing.T) {
 	service := w.serviceWith("app", tpl)
 	var got []string
 	for _, r := range w.snapshot().Revision(service, 1).GetTemplate().GetSecrets() {
-		got = append(got, fmt.Sprintf("%t %s %s %o", idOf(r.GetFile()) == x, r.GetName(), r.GetTarget(), r.GetMode()))
+		got = append(got, fmt.Sprintf("%t %s %s %o", id.Of(r.GetFile()) == x, r.GetName(), r.GetTarget(), r.GetMode()))
 	}
 	if want := []string{"true key /run/secrets/key 444", "true key /run/secrets/other 400", "true key /etc/key 444"}; !slices.Equal(got, want) {
 		t.Errorf("references %q, want %q", got, want)

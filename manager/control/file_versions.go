@@ -15,9 +15,9 @@ import (
 // firstVersion returns the id of the first version of a secret or config.
 func firstVersion(f *modelv1.File) id.ID {
 	if len(f.GetFirst()) > 0 {
-		return idOf(f.GetFirst())
+		return id.Of(f.GetFirst())
 	}
-	return idOf(f.GetId())
+	return id.Of(f.GetId())
 }
 
 // fileNumber returns the number of a version, from 1.
@@ -28,7 +28,7 @@ func (ft fileType) laterVersions(snap *store.Snapshot) map[id.ID][]id.ID {
 	out := make(map[id.ID][]id.ID)
 	for f := range snap.Files(ft.kind) {
 		if len(f.GetFirst()) > 0 {
-			out[firstVersion(f)] = append(out[firstVersion(f)], idOf(f.GetId()))
+			out[firstVersion(f)] = append(out[firstVersion(f)], id.Of(f.GetId()))
 		}
 	}
 	return out
@@ -52,7 +52,7 @@ func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser
 	seen := make(map[id.ID]bool)
 	for _, x := range versions {
 		for c := range snap.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
-			owner := idOf(c.GetOwner())
+			owner := id.Of(c.GetOwner())
 			svc := snap.Service(owner)
 			if seen[owner] || svc.GetRemoving() || svc.GetOneOff() != nil {
 				continue
@@ -60,7 +60,7 @@ func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser
 			seen[owner] = true
 			u := fileUser{service: svc}
 			for _, r := range filespec.ReferencesOf(ft.kind, snap.Revision(owner, svc.GetTarget()).GetTemplate()) {
-				if used := idOf(r.GetFile()); slices.Contains(versions, used) && !slices.Contains(u.versions, used) {
+				if used := id.Of(r.GetFile()); slices.Contains(versions, used) && !slices.Contains(u.versions, used) {
 					u.versions = append(u.versions, used)
 				}
 			}

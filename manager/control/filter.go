@@ -31,14 +31,14 @@ func (s *Server) resolve(ctx context.Context, snap *store.Snapshot, f *controlv1
 		if err != nil {
 			return out, err
 		}
-		out.services = append(out.services, idOf(svc.GetId()))
+		out.services = append(out.services, id.Of(svc.GetId()))
 	}
 	for _, ref := range f.GetNodes() {
 		n, err := lookup.Node(ctx, snap, s.cfg.Self, ref)
 		if err != nil {
 			return out, err
 		}
-		out.nodes = append(out.nodes, idOf(n.GetId()))
+		out.nodes = append(out.nodes, id.Of(n.GetId()))
 	}
 	var err error
 	out.networks, err = networkIDs(snap, f)

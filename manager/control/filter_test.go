@@ -15,7 +15,6 @@ import (
 func TestRequestsNameALimitedNumberOfObjects(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	w.Task(21, w.Create(web()), 1, 1, taskstate.Running)
 	for name, ask := range map[string]func(refs []string) error{
 		"nodes": func(refs []string) error {

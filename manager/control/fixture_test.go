@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/audit"
@@ -127,7 +128,7 @@ func TestARetryGetsTheFirstAnswer(t *testing.T) {
 			t.Errorf("retry: got %v, error %v; want the first answer %v and no write", again, err, first)
 		}
 	}
-	if got := w.View("web").GetService(); idOf(got.GetId()) != x || got.GetLastRevision() != 2 {
+	if got := w.View("web").GetService(); id.Of(got.GetId()) != x || got.GetLastRevision() != 2 {
 		t.Errorf("service = %v, want the first one at revision 2", got)
 	}
 	other := web()

@@ -11,7 +11,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -73,7 +72,7 @@ func lastCandidateWarnings(before *store.Snapshot, x id.ID, changed *modelv1.Nod
 		if !floating.IsEligible(a, before.Node(x)) || floating.IsEligible(a, changed) {
 			continue
 		}
-		others := slices.DeleteFunc(slices.Collect(before.Nodes()), func(n *modelv1.Node) bool { return idOf(n.GetId()) == x })
+		others := slices.DeleteFunc(slices.Collect(before.Nodes()), func(n *modelv1.Node) bool { return id.Of(n.GetId()) == x })
 		if !floating.CanAnnounce(a, slices.Values(others)) {
 			warnings = append(warnings, fmt.Sprintf("no ready candidate is left for the floating address %s, so clients cannot reach it; %q shows why",
 				a.GetAddress(), floatingspec.ExplainCommand(a.GetAddress())))
@@ -142,7 +141,7 @@ func (s *Server) awaitSubnets(ctx context.Context) *store.Snapshot {
 	hasSubnets := func(n *modelv1.Node) bool { return len(n.GetDescription().GetSubnets()) > 0 }
 	for {
 		snap := s.snapshot()
-		if snap.FeatureLevel() < featurelevel.Fifth || slices.ContainsFunc(slices.Collect(snap.Nodes()), hasSubnets) {
+		if slices.ContainsFunc(slices.Collect(snap.Nodes()), hasSubnets) {
 			return snap
 		}
 		if s.cfg.DB.Store().WaitIndex(ctx, snap.Index()+1) != nil {
@@ -172,7 +171,7 @@ func (s *Server) probeAddress(ctx context.Context, a *modelv1.FloatingAddress, a
 	var calls sync.WaitGroup
 	for i, n := range asked {
 		calls.Go(func() {
-			errs[i] = s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_PROBE_ADDRESS, req, &answers[i])
+			errs[i] = s.cfg.CallNode(ctx, id.Of(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_PROBE_ADDRESS, req, &answers[i])
 		})
 	}
 	calls.Wait()

@@ -71,7 +71,7 @@ func (outs outages) next(snap *store.Snapshot) outages {
 		if n.GetGoneAfter() <= 0 || !lookup.IsDown(n) {
 			continue
 		}
-		x := idOf(n.GetId())
+		x := id.Of(n.GetId())
 		o := outage{lostSince: n.GetStatus().GetLostSince(), session: n.GetStatus().GetSession()}
 		if was, known := outs[x]; known && was.lasts(n) {
 			o.counted = was.counted + gonePause
@@ -95,9 +95,9 @@ func removeIfGone(ctx context.Context, db *store.DB, x id.ID, o outage) (removed
 }
 
 // isGone reports whether the outage of n is long enough, and whether "ctl node rm" would remove n. A node that an operator has
-// chosen as the witness stays, also if it has no vote yet.
+// chosen as the witness stays, also if it has no vote yet. So does a refused node, which cannot end its outage.
 func isGone(snap *store.Snapshot, n *modelv1.Node, o outage) bool {
-	if !o.lasts(n) || o.counted < goneAfter(snap, n) || n.GetSpec().GetWitness() {
+	if !o.lasts(n) || o.counted < goneAfter(snap, n) || n.GetSpec().GetWitness() || isRefused(n) {
 		return false
 	}
 	_, err := checkRemoval(snap, n, &controlv1.RemoveNodeRequest{})

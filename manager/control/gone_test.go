@@ -29,7 +29,6 @@ func (w *world) editNodeRecord(n byte, change func(*modelv1.Node)) {
 func goneWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 2)
-	w.raiseTo(3)
 	w.Node(4, worker)
 	w.editNodeRecord(4, func(n *modelv1.Node) { n.GoneAfter = int64(time.Hour) })
 	w.MarkDown(4, 1) // in 1970
@@ -148,18 +147,14 @@ func TestANodeThatNeedsAnOperatorIsGoneAfterADay(t *testing.T) {
 	}
 }
 
-func TestGoneAfterNeedsAWorkerAMinuteAndLevelThree(t *testing.T) {
+func TestGoneAfterNeedsAWorkerAndAMinute(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	create := func(role modelv1.Role, after time.Duration) (*controlv1.CreateTokenResponse, error) {
 		hash := sha256.Sum256(newRequestID())
 		return w.CreateToken(w.Ctx(), &controlv1.CreateTokenRequest{RequestId: newRequestID(), SecretHash: hash[:], Role: role, GoneAfter: int64(after)})
 	}
-	_, err := create(worker, time.Hour)
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 3", "ctl swarm update --feature-level")
-	w.raiseTo(3)
-	_, err = create(manager, time.Hour)
+	_, err := create(manager, time.Hour)
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "only for workers", "")
 	for _, short := range []time.Duration{59 * time.Second, -time.Hour} {
 		_, err = create(worker, short)

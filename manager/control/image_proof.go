@@ -11,6 +11,7 @@ import (
 
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -52,7 +53,7 @@ type imageAnswer struct {
 // stays, if the stored proofs are enough, or if no rule can allow the image.
 func queryNewImage(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTemplate, auth *modelv1.RegistryAuth) imageQuery {
 	trust := snap.Cluster().GetImageTrust()
-	if len(trust.GetRules()) == 0 || hasImageOf(t, snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()) {
+	if len(trust.GetRules()) == 0 || hasImageOf(t, snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()) {
 		return imageQuery{}
 	}
 	image, err := reference.ParseNormalizedNamed(t.GetContainer().GetImage())

@@ -13,14 +13,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -36,9 +34,6 @@ func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImag
 		c, err := cluster(tx.Snapshot)
 		if err != nil {
 			return err
-		}
-		if has := tx.FeatureLevel(); has < featurelevel.Fourth {
-			return request.RefuseLevel("rules for images need", featurelevel.Fourth, has)
 		}
 		next, err := changedTrust(c.GetImageTrust(), msg)
 		if err != nil {
@@ -178,7 +173,7 @@ func (s *Server) checkServiceImages(ctx context.Context, snap *store.Snapshot, m
 	if len(added) == 0 {
 		return resp, nil
 	}
-	_, err = s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return idOf(svc.GetId()), nil }, func(tx *store.Tx, x id.ID) error {
+	_, err = s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return id.Of(svc.GetId()), nil }, func(tx *store.Tx, x id.ID) error {
 		if tx.Service(x) == nil {
 			return lookup.NotFound("service", msg.GetService())
 		}

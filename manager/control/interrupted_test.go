@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	backups "github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -118,7 +119,6 @@ func TestNoInterruptedOperationLeavesAMark(t *testing.T) {
 func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool) {
 	t.Helper()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	w.setCallNode(swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}.Call)
 	for n := range byte(3) {
 		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
@@ -182,7 +182,7 @@ func (w *world) leadOnce() error {
 	w.Helper()
 	w.Settle(func(t *store.Task) *modelv1.TaskStatus {
 		snap := w.snapshot()
-		isWrong := func(r *modelv1.FileReference) bool { return string(snap.File(idOf(r.GetFile())).GetData()) == "wrong" }
+		isWrong := func(r *modelv1.FileReference) bool { return string(snap.File(id.Of(r.GetFile())).GetData()) == "wrong" }
 		switch {
 		case t.Run != 0:
 			return &modelv1.TaskStatus{State: taskstate.Complete}
@@ -251,6 +251,6 @@ func marksOf(snap *store.Snapshot) (marks []string) {
 // isInRevision reports whether a service can need f, for example for a rollback.
 func isInRevision(snap *store.Snapshot, f *modelv1.File) bool {
 	return slices.ContainsFunc(slices.Collect(snap.AllRevisions()), func(r *modelv1.Revision) bool {
-		return refersTo(slices.Concat(r.GetTemplate().GetSecrets(), r.GetTemplate().GetConfigs()), idOf(f.GetId()))
+		return refersTo(slices.Concat(r.GetTemplate().GetSecrets(), r.GetTemplate().GetConfigs()), id.Of(f.GetId()))
 	})
 }

@@ -24,7 +24,7 @@ type users struct {
 // object any more.
 func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.TaskTemplate) bool) (u users, err error) {
 	for _, c := range slices.Collect(tx.ClaimsOn(store.InUse(kind), x.String()+"/")) {
-		owner := idOf(c.GetOwner())
+		owner := id.Of(c.GetOwner())
 		svc := tx.Service(owner)
 		usedBy := func(number uint64) bool { return uses(tx.Revision(owner, number).GetTemplate()) }
 		switch {

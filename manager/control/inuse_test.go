@@ -56,6 +56,7 @@ func TestASecretIsKeptForTasksOfAnOlderRevision(t *testing.T) {
 		t.Errorf("secret %v while a task that uses it stops during an update, want its data", f)
 	}
 	w.stopTask(9, taskstate.Shutdown)
+	w.pausedAt(x, 10) // the slot has a later revision now
 	w.replaceTemplate(x, withSecrets("c"))
 	if f := w.snapshot().File(b); f != nil {
 		t.Errorf("secret %v after the end of its last task, want it deleted", f)
@@ -102,6 +103,7 @@ func TestAPortOfOldTasksIsNotFree(t *testing.T) {
 	_, err := w.CreateService(w.Ctx(), publishing("api", "9000:80"))
 	w.WantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by tasks of service web that have an older revision", "ctl service update --force web")
 	w.stopTask(9, taskstate.Shutdown)
+	w.pausedAt(x, 10) // the slot has a later revision now
 	w.Create(publishing("api", "9000:80"))
 }
 

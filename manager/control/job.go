@@ -7,7 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/calendar"
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -38,9 +38,7 @@ func updateJob(snap *store.Snapshot, svc *modelv1.Service, old *modelv1.ServiceS
 			svc.Job = &modelv1.JobStatus{}
 		}
 		svc.Job.ScheduledUntil = time.Now().UnixNano() // schedules follow the clock, and log time can be ahead of it
-		if snap.FeatureLevel() >= featurelevel.Fifth {
-			svc.Job.ScheduledSince = svc.Job.GetScheduledUntil()
-		}
+		svc.Job.ScheduledSince = svc.Job.GetScheduledUntil()
 	}
 	// A scheduled run does not continue with more completions, so more of them need a new run.
 	last := servicemode.LastRun(svc)
@@ -68,7 +66,7 @@ func countRun(snap *store.Snapshot, view *controlv1.ServiceView) {
 	if !servicemode.IsJob(spec) {
 		return
 	}
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
+	for t := range snap.TasksByService(id.Of(svc.GetId())) {
 		if t.Run == run.GetNumber() && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running {
 			view.Completed++
 		}

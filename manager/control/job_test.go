@@ -15,19 +15,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestJobsNeedFeatureLevelTwo(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	_, err := w.CreateService(w.Ctx(), swarmtest.Backup(nil))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting replicated_job needs feature level 2, and the swarm is at level 1", "--feature-level latest")
-	w.RaiseToLevelTwo()
-	w.Create(swarmtest.Backup(nil))
-}
-
 func TestAJobHasNoUpdatePolicy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	req := swarmtest.Backup(nil)
 	req.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY}
 	w.Create(req)
@@ -40,7 +30,6 @@ func TestAJobHasNoUpdatePolicy(t *testing.T) {
 func TestInvalidJobsAreRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	for want, change := range map[string]func(*modelv1.ServiceSpec){
 		"update config: the tasks of a job are not updated":    func(s *modelv1.ServiceSpec) { s.Update = &modelv1.UpdateConfig{} },
 		"rollback config: a job has no updates":                func(s *modelv1.ServiceSpec) { s.Rollback = &modelv1.UpdateConfig{} },
@@ -65,7 +54,6 @@ func TestInvalidJobsAreRefused(t *testing.T) {
 func TestAStoredScheduleKeepsATimeZoneThatNewOnesCannotHave(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	w.Create(swarmtest.Backup(swarmtest.Nightly()))
 	w.StoreTimezone("backup", "posix/Europe/Berlin")
 	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Cron = "@daily" }); err != nil || w.View("backup").GetNextRun() == 0 {
@@ -95,7 +83,6 @@ func TestWhatStartsARun(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 1)
-			w.RaiseToLevelTwo()
 			w.Create(swarmtest.Backup(tt.schedule))
 			for i, change := range []func(*controlv1.UpdateServiceRequest){nil, label, image, force} {
 				if change != nil {
@@ -119,7 +106,6 @@ func TestWhatStartsARun(t *testing.T) {
 func TestANewScheduleCountsFromNow(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	w.Create(swarmtest.Backup(swarmtest.Nightly()))
 	first := w.View("backup")
 	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Keep = 3 }); err != nil {
@@ -143,7 +129,6 @@ func TestANewScheduleCountsFromNow(t *testing.T) {
 func TestAJobShowsItsCompletions(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	x := w.Create(swarmtest.Backup(nil))
 	for n, state := range []modelv1.TaskState{taskstate.Complete, taskstate.Running} {
 		task := num(byte(100 + n)).Bytes()

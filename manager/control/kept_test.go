@@ -22,7 +22,6 @@ func TestTheListsShowAKeptGlobalTaskAsShutDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
-		w.EnableHandovers()
 		for n := range byte(2) {
 			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}
@@ -37,7 +36,7 @@ func TestTheListsShowAKeptGlobalTaskAsShutDown(t *testing.T) {
 			t.Fatalf("got %v, %v; want two tasks", list, err)
 		}
 		for _, v := range list.GetTasks() {
-			stored := w.snapshot().Task(idOf(v.GetTask().GetId()))
+			stored := w.snapshot().Task(id.Of(v.GetTask().GetId()))
 			if shutDown := v.GetTask().GetDesired() == taskstate.Shutdown; !stored.HoldsReplica() || shutDown != (stored.Node == swarmtest.Num(2)) {
 				t.Errorf("the task on %s is stored as %v, and listed as %v", v.GetNodeName(), stored.Desired, v.GetTask().GetDesired())
 			}
@@ -52,7 +51,6 @@ func TestTheViewsNameTheLostNodeOfATaskWithoutAPin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
-		w.EnableHandovers()
 		for n := range byte(2) {
 			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}
@@ -102,7 +100,6 @@ func TestAChangeThatDoesNotWaitForASilentNodeWarnsOfItsTasks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 2)
-				w.EnableHandovers()
 				req := web()
 				req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 2}}
 				req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: tt.volume, Target: "/data"}}

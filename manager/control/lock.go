@@ -11,13 +11,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -82,7 +80,7 @@ func unsavedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) (out []*control
 	var managers []*modelv1.Node
 	for m := range snap.Members() {
 		if !store.IsWitness(m) {
-			managers = append(managers, snap.Node(idOf(m.GetNode())))
+			managers = append(managers, snap.Node(id.Of(m.GetNode())))
 		}
 	}
 	anySaves := slices.ContainsFunc(managers, nodefault.HasSaveCommand)
@@ -156,9 +154,6 @@ func (s *Server) ReserveUnlockKey(ctx context.Context, msg *controlv1.ReserveUnl
 		if err != nil {
 			return err
 		}
-		if has := tx.FeatureLevel(); has < featurelevel.Fourth {
-			return request.RefuseLevel("a job that rotates the unlock key needs", featurelevel.Fourth, has)
-		}
 		next, err := nextReservation(c.GetUnlockKeyReservation(), msg, now(tx.Base()))
 		if err != nil || proto.Equal(next, c.GetUnlockKeyReservation()) {
 			return err
@@ -221,7 +216,7 @@ func outdatedUnlockKeys(snap *store.Snapshot, c *modelv1.Cluster) []string {
 		if locked[string(m.GetNode())] == c.GetUnlockNumber() || store.IsWitness(m) {
 			continue
 		}
-		node := idOf(m.GetNode())
+		node := id.Of(m.GetNode())
 		name := snap.Node(node).GetDescription().GetHostname()
 		if name == "" {
 			name = node.Short()

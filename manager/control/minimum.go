@@ -8,7 +8,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -28,18 +27,18 @@ func evictedBy(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.UpdateNodeR
 	if msg.GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN {
 		return tasks
 	}
-	before := evictions.Staying(withRequestedRole(snap.Node(idOf(n.GetId()))))
+	before := evictions.Staying(withRequestedRole(snap.Node(id.Of(n.GetId()))))
 	return slices.DeleteFunc(tasks, func(t *store.Task) bool { return slices.Contains(before, t) })
 }
 
 // leaveForced returns that field for n, which has the spec that msg requests. snap has the node before the change. Force applies
 // to the tasks that must leave now, so it ends with the first request after they have left, and with one that evicts more tasks.
 func leaveForced(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.UpdateNodeRequest) bool {
-	if snap.FeatureLevel() < featurelevel.Sixth || !msg.GetForce() && !n.GetLeaveForced() {
+	if !msg.GetForce() && !n.GetLeaveForced() {
 		return false
 	}
 	evictions := display.NewEvictions(snap)
-	before, after := evictions.Staying(withRequestedRole(snap.Node(idOf(n.GetId())))), evictions.Staying(withRequestedRole(n))
+	before, after := evictions.Staying(withRequestedRole(snap.Node(id.Of(n.GetId())))), evictions.Staying(withRequestedRole(n))
 	evictsMore := slices.ContainsFunc(after, func(t *store.Task) bool { return !slices.Contains(before, t) })
 	return len(after) > 0 && (msg.GetForce() || !evictsMore)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -22,7 +21,7 @@ const oneOfThree = "service web would have 1 of 3 tasks available, and has --min
 
 // newMinimumWorld is newDrainWorld with a minimum of two available tasks.
 func newMinimumWorld(t *testing.T, perNode uint64) *world {
-	w := newDrainWorld(t, featurelevel.Sixth, perNode)
+	w := newDrainWorld(t, perNode)
 	w.mustUpdate(func(req *controlv1.UpdateServiceRequest) { req.Spec.MinAvailable = new(uint64(2)) })
 	return w
 }
@@ -56,14 +55,10 @@ func (w *world) wantExplained(ref, want string) {
 
 func TestAMinimumIsCheckedWhenItChangesAndStaysUntilItIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newDrainWorld(t, featurelevel.Fifth, 0)
+		w := newDrainWorld(t, 0)
 		set := func(n uint64) func(*controlv1.UpdateServiceRequest) {
 			return func(req *controlv1.UpdateServiceRequest) { req.Spec.MinAvailable = &n }
 		}
-		if err := w.Update("web", set(2)); err == nil || !strings.Contains(err.Error(), "needs feature level 6") {
-			t.Errorf("below feature level 6: got %v, want a refusal", err)
-		}
-		w.raiseTo(featurelevel.Sixth)
 		if err := w.Update("web", set(3)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "want less than the number of replicas, 3") {
 			t.Errorf("as many as the replicas: got %v, want a refusal", err)
 		}

@@ -10,13 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -26,14 +24,6 @@ import (
 const (
 	maxNetworks = 10_000
 )
-
-// networkLevel returns an error if the cluster has not reached the feature level of networks.
-func networkLevel(snap *store.Snapshot) error {
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel("networks need", featurelevel.Second, has)
-	}
-	return nil
-}
 
 // network returns the network to which ref refers. A network that is being removed has no name.
 func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
@@ -51,7 +41,7 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 	var f lookup.Matches[*modelv1.Network]
 	similar := ""
 	for n := range snap.Networks() {
-		f.Add(n, idOf(n.GetId()), ref)
+		f.Add(n, id.Of(n.GetId()), ref)
 		if name := n.GetSpec().GetName(); strings.EqualFold(name, ref) && !n.GetRemoving() {
 			similar = name
 		}
@@ -83,23 +73,16 @@ func (s *Server) ListNetworks(_ context.Context, msg *controlv1.ListNetworksRequ
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListNetworksResponse{}
-	if err := networkLevel(snap); err != nil {
-		return nil, err
-	}
 	resp.Networks, resp.NextPage = listPage(msg.GetPage(), snap.Networks(), func(n *modelv1.Network) (*modelv1.Network, bool) {
 		spec := n.GetSpec()
-		return n, lookup.IDPasses(idOf(n.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), spec.GetName()) && lookup.LabelsPass(spec.GetLabels(), f.GetLabels())
+		return n, lookup.IDPasses(id.Of(n.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), spec.GetName()) && lookup.LabelsPass(spec.GetLabels(), f.GetLabels())
 	})
 	return resp, nil
 }
 
 // GetNetwork returns one network.
 func (s *Server) GetNetwork(_ context.Context, msg *controlv1.GetNetworkRequest) (*controlv1.GetNetworkResponse, error) {
-	snap := s.snapshot()
-	if err := networkLevel(snap); err != nil {
-		return nil, err
-	}
-	n, err := network(snap, msg.GetRef())
+	n, err := network(s.snapshot(), msg.GetRef())
 	return &controlv1.GetNetworkResponse{Network: n}, err
 }
 
@@ -107,9 +90,6 @@ func (s *Server) GetNetwork(_ context.Context, msg *controlv1.GetNetworkRequest)
 // has an address in it. The name is free at once.
 func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetworkRequest) (*controlv1.RemoveNetworkResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) {
-		if err := networkLevel(snap); err != nil {
-			return id.ID{}, err
-		}
 		if networkspec.IsReserved(msg.GetRef()) && !isIsolatedNetwork(msg.GetRef()) {
 			return id.ID{}, rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s cannot be removed", msg.GetRef())
 		}
@@ -136,7 +116,7 @@ func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetwork
 // refuseInUse returns an error that names the services that use n. It ignores services that
 // are being removed, and releases the claims of services that no longer use n.
 func refuseInUse(tx *store.Tx, n *modelv1.Network) error {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	used, err := servicesUsing(tx, store.KindNetwork, x, func(t *modelv1.TaskTemplate) bool { return connectedTo(t.GetNetworks(), x) })
 	if err != nil {
 		return err

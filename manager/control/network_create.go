@@ -16,13 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -47,18 +45,12 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 
 // admitNetwork checks and creates the network that a user has asked for.
 func admitNetwork(tx *store.Tx, x id.ID, requested *modelv1.NetworkSpec) error {
-	if err := networkLevel(tx.Snapshot); err != nil {
-		return err
-	}
 	spec, subnets, err := networkspec.Complete(withoutEncrypted(tx.Cluster().GetSpec(), requested))
 	if err != nil {
 		return err
 	}
-	if value, has := requested.GetOptions()[clusterspec.EncryptedOption]; has && tx.FeatureLevel() >= featurelevel.Third {
+	if value, has := requested.GetOptions()[clusterspec.EncryptedOption]; has {
 		keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
-	}
-	if _, has := spec.GetOptions()[clusterspec.TeamsOption]; has && tx.FeatureLevel() < featurelevel.Fourth {
-		return request.RefuseLevel("the option "+clusterspec.TeamsOption+" needs", featurelevel.Fourth, tx.FeatureLevel())
 	}
 	if err := teams.CheckName(tx.Snapshot, "network", spec.GetName()); err != nil {
 		return err
@@ -94,7 +86,7 @@ func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *
 
 // createNetwork creates n with the subnets, or with one that no network uses.
 func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) error {
-	name, x := n.GetSpec().GetName(), idOf(n.GetId())
+	name, x := n.GetSpec().GetName(), id.Of(n.GetId())
 	settings := tx.Cluster().GetSpec().GetNetworks()
 	if err := checkApproved(tx.Cluster().GetSpec(), tx.Cluster().GetFips(), name); err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -17,10 +17,9 @@ import (
 )
 
 // isolatedByDefault reports whether a new service without networks gets the isolated network. It
-// gets that of its hosts in a cluster that is older than networks, and while one is not at their
-// feature level. A team never gets that.
+// gets that of its hosts in a cluster that is older than networks. A team never gets that.
 func (a *admission) isolatedByDefault() bool {
-	return a.team != nil || clusterspec.DefaultNetwork(a.tx.Cluster().GetSpec()) == clusterspec.IsolatedNetwork && a.tx.FeatureLevel() >= featurelevel.Second
+	return a.team != nil || clusterspec.DefaultNetwork(a.tx.Cluster().GetSpec()) == clusterspec.IsolatedNetwork
 }
 
 // resolveNetworks sets the networks of the wanted template. After an error, it is only fit to find other errors.
@@ -71,7 +70,7 @@ func (a *admission) networksAfter(service string, have, before []*modelv1.Networ
 		return after, err
 	}
 	after, err = connect(tx, service, nil, []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}})
-	if err == nil && connectedTo(before, idOf(after[0].GetNetwork())) {
+	if err == nil && connectedTo(before, id.Of(after[0].GetNetwork())) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: it has no other network than %s, the default of the swarm", service, clusterspec.IsolatedNetwork),
 			"to use the network of its hosts instead, add --network-add host")
 	}
@@ -115,8 +114,6 @@ func nodeNetworkFault(d *modelv1.NodeDescription, encrypted bool) string {
 	switch {
 	case d.GetOs() == "":
 		return ""
-	case featurelevel.OfNode(d) < featurelevel.Second:
-		return "it runs an older version"
 	case d.GetNetworkFault() != "":
 		return d.GetNetworkFault()
 	case encrypted && len(d.GetWireguardKey()) == 0:

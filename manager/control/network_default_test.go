@@ -7,6 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -45,7 +47,7 @@ func (w *world) networksOf(service string) string {
 	w.Helper()
 	var names []string
 	for _, m := range w.View(service).GetTemplate().GetNetworks() {
-		names = append(names, w.snapshot().Network(idOf(m.GetNetwork())).GetSpec().GetName())
+		names = append(names, w.snapshot().Network(id.Of(m.GetNetwork())).GetSpec().GetName())
 	}
 	return strings.Join(names, " ")
 }
@@ -139,15 +141,11 @@ func TestAServiceThatLosesItsLastNetworkGetsTheDefault(t *testing.T) {
 	w.wantNetworks("web", "")
 }
 
-func TestTheDefaultIsTheHostsNetworkUntilTheSwarmCanHaveNetworks(t *testing.T) {
+func TestTheDefaultIsTheHostsNetworkUntilTheSwarmSetsAnother(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.WantRefusal(w.SetNetworks(isolated()), errdefs.IsFailedPrecondition, "a setting for networks needs feature level 2, and the swarm is at level 1", "")
-	c := proto.CloneOf(w.snapshot().Cluster())
-	c.Spec.Networks = isolated()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	w.Create(serviceIn("old"))
-	w.RaiseToLevelTwo()
+	w.mustSet(isolated())
 	w.Create(serviceIn("new"))
 	w.wantNetworks("old", "")
 	w.wantNetworks("new", "isolated")
@@ -158,7 +156,6 @@ func TestTheDefaultIsTheHostsNetworkUntilTheSwarmCanHaveNetworks(t *testing.T) {
 func TestAServiceThatCannotGetTheDefaultNamesTheWayRoundIt(t *testing.T) {
 	t.Parallel()
 	w := newWorldWith(t, 1, true)
-	w.RaiseToLevelTwo()
 	w.mustSet(&modelv1.NetworkSettings{DefaultNetwork: modelv1.DefaultNetwork_DEFAULT_NETWORK_ISOLATED})
 	_, err := w.CreateService(w.Ctx(), serviceIn("web"))
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "--data-path-encryption off")
@@ -176,7 +173,7 @@ func TestAWarningNamesWhyNoNodeCanConnectContainers(t *testing.T) {
 	t.Parallel()
 	const noNft = "the program nft is missing: install the package nftables"
 	key := make([]byte, 32)
-	able := &modelv1.NodeDescription{FeatureLevel: 2, WireguardKey: key}
+	able := &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor, WireguardKey: key}
 	unencrypted := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
 	for _, tt := range []struct {
 		what          string
@@ -185,14 +182,12 @@ func TestAWarningNamesWhyNoNodeCanConnectContainers(t *testing.T) {
 		want          string
 	}{
 		{"both nodes can", nil, able, able, ""},
-		{"one node can", nil, &modelv1.NodeDescription{FeatureLevel: 2, NetworkFault: noNft}, able, ""},
-		{"no nft", nil, &modelv1.NodeDescription{FeatureLevel: 2, WireguardKey: key, NetworkFault: noNft}, &modelv1.NodeDescription{}, "dev01: " + noNft},
-		{"no encryption", nil, &modelv1.NodeDescription{FeatureLevel: 2}, &modelv1.NodeDescription{}, "dev01: it cannot encrypt their packets"},
-		{"no encryption needed", unencrypted, &modelv1.NodeDescription{FeatureLevel: 2}, &modelv1.NodeDescription{}, ""},
-		{"older versions", nil, &modelv1.NodeDescription{}, &modelv1.NodeDescription{}, "dev01: it runs an older version"},
+		{"one node can", nil, &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor, NetworkFault: noNft}, able, ""},
+		{"no nft", nil, &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor, WireguardKey: key, NetworkFault: noNft}, &modelv1.NodeDescription{}, "dev01: " + noNft},
+		{"no encryption", nil, &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor}, &modelv1.NodeDescription{}, "dev01: it cannot encrypt their packets"},
+		{"no encryption needed", unencrypted, &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor}, &modelv1.NodeDescription{}, ""},
 	} {
 		w := newWorld(t, 2)
-		w.RaiseToLevelTwo()
 		w.mustSet(tt.settings)
 		for n, d := range map[byte]*modelv1.NodeDescription{1: tt.first, 2: tt.second} {
 			d = proto.CloneOf(d)

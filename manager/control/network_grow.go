@@ -37,7 +37,7 @@ func crowdedNetworks(snap *store.Snapshot) (all []id.ID) {
 			continue
 		}
 		if _, ok := nextSubnet(snap, n); ok {
-			all = append(all, idOf(n.GetId()))
+			all = append(all, id.Of(n.GetId()))
 		}
 	}
 	return all
@@ -64,7 +64,7 @@ func isCrowded(snap *store.Snapshot, n *modelv1.Network) bool {
 		return false
 	}
 	used, now := uint32(0), snap.Now().UnixNano()
-	for h := range snap.AddressHolders(idOf(n.GetId())) {
+	for h := range snap.AddressHolders(id.Of(n.GetId())) {
 		if !h.Free(now) {
 			used++
 		}

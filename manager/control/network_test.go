@@ -22,7 +22,6 @@ import (
 func newNetworkWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +187,7 @@ func TestANetworkWithIPv6HasOnlyIPv4Subnets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := w.snapshot().Network(idOf(resp.GetId())); !n.GetSpec().GetIpv6() || strings.Join(n.GetSubnets(), " ") != "10.0.0.0/24" {
+	if n := w.snapshot().Network(id.Of(resp.GetId())); !n.GetSpec().GetIpv6() || strings.Join(n.GetSubnets(), " ") != "10.0.0.0/24" {
 		t.Errorf("network %v, want one with IPv6 and the subnet 10.0.0.0/24", n)
 	}
 	w.Create(serviceIn("web", "dual"))
@@ -217,7 +216,6 @@ func TestTheOptionEncryptedIsAcceptedWhileTheSwarmEncrypts(t *testing.T) {
 		}
 	}
 	w.WantRefusal(create("plain", "false"), errdefs.IsInvalidArgument, refusal, "")
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
 	if err := create("kept", ""); err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +231,7 @@ func TestTheOptionMetadataCanOnlyBeAllow(t *testing.T) {
 	create := func(spec *modelv1.NetworkSpec, value string) (*modelv1.Network, error) {
 		spec.Options = map[string]string{"metadata": value}
 		resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: spec})
-		return w.snapshot().Network(idOf(resp.GetId())), err
+		return w.snapshot().Network(id.Of(resp.GetId())), err
 	}
 	if n, err := create(&modelv1.NetworkSpec{Name: "cloud"}, " Allow\r"); err != nil || n.GetSpec().GetOptions()["metadata"] != "allow" {
 		t.Errorf("network %v, %v; want one with metadata=allow", n, err)
@@ -244,27 +242,10 @@ func TestTheOptionMetadataCanOnlyBeAllow(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "internal network", "")
 }
 
-func TestNetworksNeedTheSecondFeatureLevel(t *testing.T) {
+func TestTheEncryptionCanChangeWhileNetworksExist(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	off := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
-	_, create := w.TryNetwork("front")
-	_, list := w.ListNetworks(w.Ctx(), &controlv1.ListNetworksRequest{})
-	_, get := w.GetNetwork(w.Ctx(), &controlv1.GetNetworkRequest{Ref: "front"})
-	connected, dnsrr := web(), web()
-	connected.Networks, dnsrr.Spec.EndpointMode = refs("front"), modelv1.EndpointMode_ENDPOINT_MODE_DNSRR
-	_, connect := w.CreateService(w.Ctx(), connected)
-	_, mode := w.CreateService(w.Ctx(), dnsrr)
-	for what, err := range map[string]error{"create": create, "list": list, "get": get, "remove": w.removeNetwork("front"), "settings": w.SetNetworks(off), "service": connect, "endpoint mode": mode} {
-		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "feature level 2, and the swarm is at level 1") {
-			t.Errorf("%s at feature level 1: error %v, want one that names the level", what, err)
-		}
-	}
-	host := web()
-	host.Networks, host.Spec.EndpointMode = refs("host"), modelv1.EndpointMode_ENDPOINT_MODE_VIP
-	w.Create(host) // as all services of this level
-
-	w.RaiseToLevelTwo()
 	w.Network("front")
 	for _, s := range []*modelv1.NetworkSettings{off, nil} {
 		if err := w.SetNetworks(s); err != nil {
@@ -277,7 +258,6 @@ func TestNetworksNeedTheSecondFeatureLevel(t *testing.T) {
 func TestNetworksOfASwarmInFIPSModeAreNotEncrypted(t *testing.T) {
 	t.Parallel()
 	w := newWorldWith(t, 1, true)
-	w.RaiseToLevelTwo()
 	off := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
 	_, err := w.TryNetwork("front")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "network front: the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "ctl swarm update --data-path-encryption off")

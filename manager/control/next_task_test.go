@@ -55,7 +55,6 @@ func TestAFailedTaskAndItsFindingHaveTheEndOfTheRestartDelay(t *testing.T) {
 func TestALostExclusiveTaskHasTheEndOfItsLease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.raiseToThird()
 	req := web()
 	req.Spec.Exclusive = true
 	w.Task(50, w.Create(req), 1, 2, taskstate.Running)

@@ -34,7 +34,7 @@ const (
 
 // nodeView returns a node with its state as a manager, as this manager sees it.
 func (s *Server) nodeView(snap *store.Snapshot, n *modelv1.Node) *controlv1.NodeView {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	view := &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self, Manager: s.managerStatus(snap, x)}
 	if snap.IsForTeams() { // the description names the volumes of all teams
 		view = discoveredNode(view)
@@ -50,7 +50,7 @@ func isolatesTasks(snap *store.Snapshot, n *modelv1.Node) bool {
 	if !nodefault.IsUnreachable(n) {
 		return false
 	}
-	for t := range snap.TasksByNode(idOf(n.GetId())) {
+	for t := range snap.TasksByNode(id.Of(n.GetId())) {
 		if t.HoldsReplica() && reconcile.NeedsDataPath(snap, t) {
 			return true
 		}
@@ -92,7 +92,7 @@ func (s *Server) ListNodes(ctx context.Context, msg *controlv1.ListNodesRequest)
 }
 
 func nodePasses(n *modelv1.Node, f *controlv1.Filter) bool {
-	return lookup.IDPasses(idOf(n.GetId()), f.GetIds()) &&
+	return lookup.IDPasses(id.Of(n.GetId()), f.GetIds()) &&
 		lookup.NamePasses(f.GetNames(), n.GetSpec().GetName(), n.GetDescription().GetHostname()) &&
 		lookup.LabelsPass(n.GetDescription().GetEngineLabels(), f.GetLabels()) &&
 		lookup.LabelsPass(n.GetSpec().GetLabels(), f.GetNodeLabels()) &&
@@ -223,7 +223,7 @@ func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeReques
 // must be demoted first to keep the quorum.
 func revokeCerts(tx *store.Tx, n *modelv1.Node, ref string) (warnings []string, err error) {
 	switch {
-	case n.GetRole() == manager || n.GetSpec().GetRole() == manager || tx.MemberByNode(idOf(n.GetId())) != nil:
+	case n.GetRole() == manager || n.GetSpec().GetRole() == manager || tx.MemberByNode(id.Of(n.GetId())) != nil:
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is a manager: it must be demoted before its certificates are revoked", ref),
 			"ctl node demote "+ref)
 	case n.GetCurrent() == nil:
@@ -286,7 +286,7 @@ func renameNode(tx *store.Tx, x id.ID, old, name string) error {
 func (s *Server) changeRole(tx *store.Tx, n *modelv1.Node, ref string) (warnings []string, err error) {
 	managers := countOtherManagers(tx, n) // after the change
 	if n.GetSpec().GetRole() == manager {
-		if err := checkPromotion(tx.Cluster(), idOf(n.GetId()), ref); err != nil {
+		if err := checkPromotion(tx.Cluster(), id.Of(n.GetId()), ref); err != nil {
 			return nil, err
 		}
 		if err := checkManagerVersion(tx, n, ref); err != nil {
@@ -322,7 +322,7 @@ func checkManagerVersion(tx *store.Tx, n *modelv1.Node, ref string) error {
 // countOtherManagers counts the nodes other than n that should be managers.
 func countOtherManagers(tx *store.Tx, n *modelv1.Node) (managers int) {
 	for other := range tx.Nodes() {
-		if other.GetSpec().GetRole() == manager && idOf(other.GetId()) != idOf(n.GetId()) {
+		if other.GetSpec().GetRole() == manager && id.Of(other.GetId()) != id.Of(n.GetId()) {
 			managers++
 		}
 	}
@@ -356,7 +356,7 @@ func (s *Server) checkRemainingManagers(n *modelv1.Node, ref string, remain int)
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "attempting to demote the last manager of the swarm: node %s", ref),
 			"promote another node first: ctl node promote NODE")
 	}
-	switch err := s.cfg.Group.CanLose(idOf(n.GetId())); {
+	switch err := s.cfg.Group.CanLose(id.Of(n.GetId())); {
 	case errdefs.IsUnavailable(err): // the client tries again
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "node %s cannot be demoted now: %v", ref, err), "try again in a moment")
 	case err != nil:
@@ -392,8 +392,8 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 }
 
 func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNodeRequest) (warnings []string, err error) {
-	x, ref := idOf(n.GetId()), msg.GetRef()
-	if err := volumes.CheckNodeRemoval(snap, x, ref); err != nil {
+	x, ref := id.Of(n.GetId()), msg.GetRef()
+	if err := volumes.CheckNodeRemoval(snap, x, ref, msg.GetForce()); err != nil {
 		return nil, err
 	}
 	if err := clustervolumes.CheckNodeRemoval(snap, n, ref); err != nil {

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
@@ -32,7 +31,7 @@ func (s *Server) ListNodeFailures(context.Context, *controlv1.ListNodeFailuresRe
 // RecordNodeFailures writes which nodes are down, when their tasks ran again, and when they returned. The events have the
 // same facts, but only in memory.
 func RecordNodeFailures(ctx context.Context, db *store.DB) error {
-	if snap := db.Snapshot(); snap.FeatureLevel() < featurelevel.Third || len(changedFailures(snap)) == 0 {
+	if len(changedFailures(db.Snapshot())) == 0 {
 		return nil
 	}
 	_, err := db.Update(ctx, nil, func(tx *store.Tx) (err error) {
@@ -94,7 +93,7 @@ func unrecordedFailure(snap *store.Snapshot, n *modelv1.Node, recorded []*modelv
 
 // advanceFailure returns a copy of f with what has happened since, or f itself.
 func advanceFailure(snap *store.Snapshot, f *modelv1.NodeFailure) *modelv1.NodeFailure {
-	n := snap.Node(idOf(f.GetNode()))
+	n := snap.Node(id.Of(f.GetNode()))
 	if n == nil || f.GetBackAt() != 0 {
 		return f
 	}
@@ -113,7 +112,7 @@ func advanceFailure(snap *store.Snapshot, f *modelv1.NodeFailure) *modelv1.NodeF
 // interruptedTasks returns the tasks that should run on the node of f when the contact ended, and that another node can replace.
 // The loss of a successor interrupts nothing.
 func interruptedTasks(snap *store.Snapshot, f *modelv1.NodeFailure) (tasks []*store.Task) {
-	for t := range snap.TasksByNode(idOf(f.GetNode())) {
+	for t := range snap.TasksByNode(id.Of(f.GetNode())) {
 		if t.Slot != 0 && !display.IsSuccessor(t) && !t.Terminal() && t.Desired != taskstate.Remove && (t.Desired <= taskstate.Running || t.DesiredAt >= f.GetLostAt()) {
 			tasks = append(tasks, t)
 		}

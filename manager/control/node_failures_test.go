@@ -6,7 +6,6 @@ import (
 	"time"
 
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,10 +26,6 @@ func (w *world) failures() []*modelv1.NodeFailure {
 	return resp.GetFailures()
 }
 
-func (w *world) raiseToThird() {
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
-}
-
 func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
@@ -42,10 +37,6 @@ func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
 		w.Settle(nil)
 		lost := now(w.snapshot())
 		w.MarkDown(3, lost)
-		if got := w.failures(); len(got) != 0 {
-			t.Fatalf("below feature level 3: got %v, want no record", got)
-		}
-		w.raiseToThird()
 		if got := w.failures(); len(got) != 1 || got[0].GetName() != "dev03" || got[0].GetLostAt() != lost || got[0].GetTasks() != 1 || got[0].GetReplacedAt() != 0 {
 			t.Fatalf("after the loss: got %v, want dev03 with one task that is not replaced", got)
 		}
@@ -70,7 +61,6 @@ func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
 func TestOnlyTheNewestFailuresStayAlsoIfMoreNodesAreDown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToThird()
 	for n := byte(2); n < 2+maxNodeFailures+20; n++ {
 		w.Node(n, worker)
 		w.MarkDown(n, int64(n))
@@ -86,7 +76,6 @@ func TestOnlyTheNewestFailuresStayAlsoIfMoreNodesAreDown(t *testing.T) {
 func TestARestartOfAHostIsAFailureUnlessItEndsOne(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToThird()
 	w.MarkDown(2, w.snapshot().LogTime().UnixNano())
 	w.failures()
 	w.Raft.Advance(time.Minute)

@@ -37,12 +37,12 @@ func TestNoClientWaitsForANodePluginOnANodeThatIsDown(t *testing.T) {
 			t.Errorf("%v: got %v, want %d desired tasks and %d nodes left out", state, update, want, 1-want)
 		}
 
-		drained := proto.CloneOf(s.Snapshot().Node(idOf(node)))
+		drained := proto.CloneOf(s.Snapshot().Node(id.Of(node)))
 		drained.Spec = &modelv1.NodeSpec{Availability: modelv1.Availability_AVAILABILITY_DRAIN}
 		if err := log.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: drained}}); err != nil {
 			t.Fatal(err)
 		}
-		task := s.Snapshot().Task(idOf(update.GetTasks()[0].GetTask().GetId()))
+		task := s.Snapshot().Task(id.Of(update.GetTasks()[0].GetTask().GetId()))
 		if got := display.NewEvictions(s.Snapshot()).MustLeave(task); got != (want == 1) {
 			t.Errorf("%v: a drain waits for the task: %v, want %v", state, got, want == 1)
 		}

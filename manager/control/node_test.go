@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -28,7 +29,7 @@ func TestANodeIsFoundByIDNameAndPrefix(t *testing.T) {
 	whole := num(2).String()
 	for ref, want := range map[string]byte{"dev02": 2, whole: 2, "self": 1} {
 		resp, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: ref})
-		if err != nil || idOf(resp.GetNode().GetNode().GetId()) != num(want) {
+		if err != nil || id.Of(resp.GetNode().GetNode().GetId()) != num(want) {
 			t.Errorf("GetNode(%q) = %v, %v; want node %d", ref, resp, err, want)
 		}
 	}
@@ -43,7 +44,7 @@ func TestANodeIsFoundByIDNameAndPrefix(t *testing.T) {
 		t.Fatal(err)
 	}
 	resp, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: "0"})
-	if err != nil || idOf(resp.GetNode().GetNode().GetId()) != num(3) {
+	if err != nil || id.Of(resp.GetNode().GetNode().GetId()) != num(3) {
 		t.Errorf("GetNode(0) = %v, %v; want the node with the name 0", resp, err)
 	}
 }
@@ -72,7 +73,7 @@ func TestSelfIsTheNodeThatTheClientCalled(t *testing.T) {
 	w := newWorld(t, 3)
 	ctx := rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, User: "uid:0", SocketNode: num(2), ForwardedBy: num(2)})
 	resp, err := w.UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: newRequestID(), Ref: "self", Availability: modelv1.Availability_AVAILABILITY_DRAIN.Enum()})
-	if err != nil || idOf(resp.GetNode().GetNode().GetId()) != num(2) {
+	if err != nil || id.Of(resp.GetNode().GetNode().GetId()) != num(2) {
 		t.Errorf("drain self through dev02: got %v, error %v; want dev02 drained, not the leader", resp, err)
 	}
 }
@@ -228,7 +229,7 @@ func TestANodeIsRemovedOnlyIfItIsDownOrForced(t *testing.T) {
 	}
 	w.MarkDown(3, 1)
 	resp, err := remove("dev03", false)
-	if err != nil || idOf(resp.GetId()) != num(3) || len(resp.GetWarnings()) != 0 || w.snapshot().Node(num(3)) != nil {
+	if err != nil || id.Of(resp.GetId()) != num(3) || len(resp.GetWarnings()) != 0 || w.snapshot().Node(num(3)) != nil {
 		t.Errorf("RemoveNode = %v, %v; want dev03 deleted without warnings", resp, err)
 	}
 	resp, err = remove("dev04", true)

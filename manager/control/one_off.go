@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,7 +14,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -75,6 +75,7 @@ func (o *oneOff) create(tx *store.Tx, x id.ID) (warnings []string, err error) {
 		Source: o.source.GetId(), SourceName: o.source.GetSpec().GetName(), Interactive: o.request.GetInteractive(),
 		DeadlineAt: now(tx.Snapshot) + cmp.Or(o.request.GetDeadline(), int64(defaultOneOffDeadline)),
 	}
+	a.svc.DefaultPins = maps.Clone(o.source.GetDefaultPins())
 	a.chooseTarget = a.startOneOff
 	err = a.admit()
 	return append(a.warnings, o.warnings...), err
@@ -98,10 +99,6 @@ func (o *oneOff) checkState(snap *store.Snapshot) error {
 // startOneOff gives the job its only revision and run.
 func (a *admission) startOneOff() error {
 	r := &modelv1.Revision{Service: a.svc.GetId(), Number: 1, Template: a.template, FeatureLevel: featurelevel.OfTemplate(a.template)}
-	// An older agent would start the command without its client, or fill the name of the job into secrets and configs.
-	if a.svc.GetOneOff().GetInteractive() || slices.ContainsFunc(filespec.References(a.template), (*modelv1.FileReference).GetTemplate) {
-		r.FeatureLevel = max(r.GetFeatureLevel(), featurelevel.Fifth)
-	}
 	a.svc.Spec = a.spec
 	orchestrate.Revise(a.svc, r.GetNumber(), now(a.tx.Snapshot))
 	orchestrate.StartRun(a.svc, 0, now(a.tx.Snapshot))
@@ -118,7 +115,7 @@ func (a *admission) keepOneOff() error {
 }
 
 func isRemoved(snap *store.Snapshot, service []byte) bool {
-	svc := snap.Service(idOf(service))
+	svc := snap.Service(id.Of(service))
 	return svc == nil || svc.GetRemoving()
 }
 
@@ -126,7 +123,7 @@ func isRemoved(snap *store.Snapshot, service []byte) bool {
 func oneOffsOf(snap *store.Snapshot, source []byte) (jobs []id.ID) {
 	for svc := range snap.Services() {
 		if bytes.Equal(svc.GetOneOff().GetSource(), source) && !svc.GetRemoving() {
-			jobs = append(jobs, idOf(svc.GetId()))
+			jobs = append(jobs, id.Of(svc.GetId()))
 		}
 	}
 	return jobs
@@ -143,7 +140,7 @@ func RemoveOneOffJobs(ctx context.Context, db *store.DB) error {
 		}
 		end := cmp.Or(servicemode.LastRun(svc).GetEndedAt(), svc.GetOneOff().GetDeadlineAt())
 		if now(snap) >= end+int64(oneOffKept) || isRemoved(snap, svc.GetOneOff().GetSource()) {
-			_, err := db.Update(ctx, nil, func(tx *store.Tx) error { return removeService(tx, idOf(svc.GetId())) })
+			_, err := db.Update(ctx, nil, func(tx *store.Tx) error { return removeService(tx, id.Of(svc.GetId())) })
 			errs = append(errs, err)
 		}
 	}

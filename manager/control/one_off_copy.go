@@ -13,14 +13,13 @@ import (
 
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -49,9 +48,6 @@ type oneOff struct {
 
 // newOneOff copies the source of a request.
 func newOneOff(snap *store.Snapshot, msg *controlv1.RunServiceRequest) (*oneOff, error) {
-	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
-		return nil, request.RefuseLevel("service run needs", featurelevel.Fifth, has)
-	}
 	if d := time.Duration(msg.GetDeadline()); d < 0 || d > maxOneOffDeadline {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "service run: deadline %v: want a positive time of at most %v", d, maxOneOffDeadline)
 	}
@@ -59,7 +55,7 @@ func newOneOff(snap *store.Snapshot, msg *controlv1.RunServiceRequest) (*oneOff,
 	if err != nil {
 		return nil, err
 	}
-	o := &oneOff{request: msg, source: source, original: snap.Revision(idOf(source.GetId()), source.GetCurrent()).GetTemplate()}
+	o := &oneOff{request: msg, source: source, original: snap.Revision(id.Of(source.GetId()), source.GetCurrent()).GetTemplate()}
 	if err := o.checkSource(); err != nil {
 		return nil, err
 	}
@@ -157,7 +153,7 @@ func (o *oneOff) shareVolumes(snap *store.Snapshot) error {
 		case !volumespec.IsNamedVolume(m) && !volumespec.IsCluster(m):
 		case !m.GetReadOnly() && !o.request.GetShareVolumes():
 			return refuseRun(name, "it writes to volume "+m.GetSource()+", which a second writer could damage", "add --share-volumes if the command may write there too")
-		case volumespec.IsCluster(m), volumespec.IsPinned(m), reconcile.IsShared(m), reconcile.NamedVolume(snap, o.source, m, 1) != nil:
+		case volumespec.IsCluster(m), volumespec.Pins(o.source, m), volumespec.IsOnNetwork(m), reconcile.NamedVolume(snap, o.source, m, 1) != nil:
 		case user == nil && !global:
 			o.warnings = append(o.warnings, fmt.Sprintf("volume %s is not pinned, and no task of %s shows its node, so the command can get an empty one", m.GetSource(), name))
 		}
@@ -171,12 +167,12 @@ func (o *oneOff) shareVolumes(snap *store.Snapshot) error {
 
 // localDataUser returns the task that has last run with volumes without a pin in the lowest slot of a service, or nil.
 func localDataUser(snap *store.Snapshot, svc *modelv1.Service) (user *store.Task) {
-	for t := range snap.TasksByService(idOf(svc.GetId())) { // by slot and age
+	for t := range snap.TasksByService(id.Of(svc.GetId())) { // by slot and age
 		if user != nil && t.Slot != user.Slot {
 			break
 		}
 		hasRun := t.RanAt != 0 || t.Status().ExitCode != nil || lookup.HasContainer(t)
-		if hasRun && len(reconcile.LocalVolumes(snap, t)) > 0 {
+		if hasRun && reconcile.MountsCopy(snap, t) {
 			user = t
 		}
 	}

@@ -105,7 +105,7 @@ func setTokenVerdict(tx *store.Tx, n *modelv1.Node, verdict modelv1.TokenVerdict
 func findRejectedNode(snap *store.Snapshot, ref string) (x id.ID, found bool) {
 	for t := range snap.Tokens() {
 		for _, u := range t.GetUsed() {
-			x := idOf(u.GetNode())
+			x := id.Of(u.GetNode())
 			named := strings.HasPrefix(x.String(), ref) || u.GetHostname() == ref
 			if named && u.GetVerdict() == modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED {
 				return x, true

@@ -13,28 +13,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestPreparationAndAGrowingDelayAreSetFromLevelFour(t *testing.T) {
-	t.Parallel()
-	for name, policy := range map[string]*modelv1.ServiceSpec{
-		"update":   {Update: &modelv1.UpdateConfig{NoPrepare: true}},
-		"rollback": {Rollback: &modelv1.UpdateConfig{NoPrepare: true}},
-		"restart":  {Restart: &modelv1.RestartPolicy{MaxDelay: int64(time.Minute)}},
-	} {
-		w := newWorld(t, 1)
-		w.Create(web())
-		set := func(req *controlv1.UpdateServiceRequest) { proto.Merge(req.GetSpec(), policy) }
-		other := named(name, nil)
-		proto.Merge(other.GetSpec(), policy)
-		_, err := w.CreateService(w.Ctx(), other)
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "needs feature level 4", "--feature-level latest")
-		w.WantRefusal(w.Update("web", set), errdefs.IsFailedPrecondition, "needs feature level 4", "--feature-level latest")
-		w.EnableHandovers()
-		if err := w.Update("web", set); err != nil {
-			t.Errorf("%s at level 4: %v", name, err)
-		}
-	}
-}
-
 func TestTheMaximumRestartDelayIsAtLeastTheDelay(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
@@ -52,7 +30,6 @@ func TestTheMaximumRestartDelayIsAtLeastTheDelay(t *testing.T) {
 func TestAnUpdateOfAScheduledJobNamesTheRunWithTheOldVersion(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	w.Create(swarmtest.Backup(swarmtest.Nightly()))
 	warning := `run 1 of job backup has not ended, and still uses the old version; "ctl service update --force backup" replaces it with a new run`
 	for _, step := range []struct {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -39,7 +40,7 @@ func checkAndClaimPorts(tx *store.Tx, old, svc *modelv1.Service, hint string) er
 // checkPorts returns an error if the service cannot publish its ports together with those of its
 // target revision.
 func checkPorts(tx *store.Tx, svc *modelv1.Service, hint string) error {
-	spec, tpl := svc.GetSpec(), tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
+	spec, tpl := svc.GetSpec(), tx.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()
 	var f faults.List
 	portspec.Validate(&f, spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
 	if err := f.Err("service " + spec.GetName()); err != nil {
@@ -63,7 +64,7 @@ func portUse(snap *store.Snapshot, p *modelv1.PublishedPort) string {
 // claimPorts makes the claims of a service equal to its ports and the host ports of the revisions
 // that it may run. It chooses the published ports that the request has left open.
 func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
-	x := idOf(svc.GetId())
+	x := id.Of(svc.GetId())
 	keys := make(map[string]bool)
 	for _, p := range svc.GetSpec().GetPorts() {
 		if p.GetPublished() != 0 {
@@ -102,7 +103,7 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 // refuseTakenPort returns an error if another service has published p in a way that excludes svc.
 // It releases the claims of services that no longer use p.
 func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
-	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
+	x, name, port := id.Of(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
 	const hint = "choose another port"
 	_, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, x))
 	if tx.IsForTeams() && (everyNode || !kept) && countPortClaims(tx.Whole(), p) > countPortClaims(tx.Snapshot, p) {
@@ -118,7 +119,7 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 		return nil
 	}
 	for _, c := range slices.Collect(tx.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")) {
-		owner := idOf(c.GetOwner())
+		owner := id.Of(c.GetOwner())
 		other := tx.Service(owner)
 		switch {
 		case owner == x:
@@ -144,7 +145,7 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 // such port: its task would take the port while that of the other service restarts.
 func foreignPublisher(snap *store.Snapshot, service string, p *modelv1.PublishedPort) string {
 	for c := range snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/") {
-		if other := snap.Service(idOf(c.GetOwner())).GetSpec().GetName(); snap.TeamOf(other) != snap.TeamOf(service) {
+		if other := snap.Service(id.Of(c.GetOwner())).GetSpec().GetName(); snap.TeamOf(other) != snap.TeamOf(service) {
 			return other
 		}
 	}
@@ -164,7 +165,7 @@ func countPortClaims(snap *store.Snapshot, p *modelv1.PublishedPort) int {
 // host.
 func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port portspec.Port, revisions ...uint64) bool {
 	return slices.ContainsFunc(revisions, func(number uint64) bool {
-		return slices.ContainsFunc(snap.Revision(idOf(svc.GetId()), number).GetTemplate().GetHostPorts(),
+		return slices.ContainsFunc(snap.Revision(id.Of(svc.GetId()), number).GetTemplate().GetHostPorts(),
 			func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == port })
 	})
 }
@@ -224,7 +225,7 @@ func otherPortHint(snap *store.Snapshot, svc *modelv1.Service, port portspec.Por
 		target := all[slices.IndexFunc(all, is)].GetTarget()
 		return fmt.Sprintf("let the service publish another port: ctl service update --publish-rm %d/udp --publish-add PORT:%[1]d/udp %s", target, name)
 	}
-	if all := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts(); slices.ContainsFunc(all, is) {
+	if all := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts(); slices.ContainsFunc(all, is) {
 		target := all[slices.IndexFunc(all, is)].GetTarget()
 		return fmt.Sprintf("let the service publish another port: ctl service update --publish-rm %d/udp --publish-add published=PORT,target=%[1]d,protocol=udp,mode=host %s", target, name)
 	}

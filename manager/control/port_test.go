@@ -116,19 +116,6 @@ func TestAnInvalidPortIsNamedWithTheReason(t *testing.T) {
 	w.Create(publishing("x", "22:22/udp", "4789:80", "65535:65535"))
 }
 
-func TestPublishedPortsNeedTheSecondFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.Create(web())
-	_, every := w.CreateService(w.Ctx(), publishing("x", "80:80"))
-	_, single := w.CreateService(w.Ctx(), publishingOnHosts("x", "80:80"))
-	update := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("80:80") })
-	for _, err := range []error{every, single} { // a new service with ports gets the isolated network
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "networks need feature level 2, and the swarm is at level 1", "")
-	}
-	w.WantRefusal(update, errdefs.IsFailedPrecondition, "the setting ports needs feature level 2, and the swarm is at level 1", "")
-}
-
 func TestAPortOfEveryNodeBelongsToOneService(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
@@ -389,7 +376,7 @@ func TestAServiceInTheNetworkOfItsHostsPublishesNoPortOfEveryNode(t *testing.T) 
 	w.WantRefusal(w.rollBack("web"), errdefs.IsFailedPrecondition, "cannot be published on every node", "--publish-rm")
 
 	// The reconcile loop rolls a failed update back without asking.
-	svc := proto.CloneOf(w.snapshot().Service(idOf(w.View("web").GetService().GetId())))
+	svc := proto.CloneOf(w.snapshot().Service(id.Of(w.View("web").GetService().GetId())))
 	svc.Target, svc.Previous = svc.GetCurrent(), 0
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = 3 }); err != nil {

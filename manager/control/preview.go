@@ -27,7 +27,7 @@ func (s *Server) PreviewService(ctx context.Context, msg *controlv1.PreviewServi
 	if err != nil {
 		return nil, err
 	}
-	x, image := idOf(svc.GetId()), s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg.GetUpdate()))
+	x, image := id.Of(svc.GetId()), s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg.GetUpdate()))
 	after, err := snap.Try(func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, x, msg.GetUpdate(), image)
 		return err
@@ -69,7 +69,7 @@ func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequ
 	}
 	var services []id.ID
 	for svc := range after.Services() {
-		services = append(services, idOf(svc.GetId()))
+		services = append(services, id.Of(svc.GetId()))
 	}
 	onNode := func(step reconcile.Step) bool { return step.Node == x || step.Stopped != nil && step.Stopped.Node == x }
 	resp.Effects = effectsOf(after, services, onNode)

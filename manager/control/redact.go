@@ -16,7 +16,7 @@ import (
 func publicNode(n *modelv1.Node) *modelv1.Node {
 	out := &modelv1.Node{
 		Meta: n.GetMeta(), Id: n.GetId(), Spec: n.GetSpec(), Role: n.GetRole(), Membership: n.GetMembership(),
-		Description: withoutImages(n.GetDescription()), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
+		Description: withoutInventory(n.GetDescription()), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
 		JoinedFrom: n.GetJoinedFrom(), EnrolmentKey: n.GetEnrolmentKey(), RoleReason: n.GetRoleReason(),
 		Revoked: n.GetRevoked(), RevokedAt: n.GetRevokedAt(), Number: n.GetNumber(), GoneAfter: n.GetGoneAfter(), LeaveBy: n.GetLeaveBy(),
 		LeaveForced: n.GetLeaveForced(),
@@ -27,13 +27,13 @@ func publicNode(n *modelv1.Node) *modelv1.Node {
 	return out
 }
 
-// withoutImages hides the inventory of a node, because a team could test it for the images of other teams. It can also be large.
-func withoutImages(d *modelv1.NodeDescription) *modelv1.NodeDescription {
-	if d.GetImages() == nil {
+// withoutInventory hides the images and unpinned volumes of a node, because a team could learn about other teams. They can also be many.
+func withoutInventory(d *modelv1.NodeDescription) *modelv1.NodeDescription {
+	if d.GetImages() == nil && d.GetUnpinnedVolumes() == nil {
 		return d
 	}
 	d = proto.CloneOf(d)
-	d.Images = nil
+	d.Images, d.UnpinnedVolumes = nil, nil
 	return d
 }
 

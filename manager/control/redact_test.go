@@ -57,7 +57,7 @@ func TestHiddenFieldsOfPublicRecords(t *testing.T) {
 			"root.rotation.to.external.auth_key", "root.rotation.to.key", "service_ca.roots.private_key", "service_ca.token_keys.private_key",
 			"unlock_key", "unlock_key_reservation", "worker_token",
 		}},
-		{node, publicNode(node), []string{"description.images", "lease_ended", "token_hash", "volumes_index", "wait.decided_by"}},
+		{node, publicNode(node), []string{"description.images", "description.unpinned_volumes", "lease_ended", "token_hash", "volumes_index", "wait.decided_by"}},
 	} {
 		hidden := missingFields(tt.all.ProtoReflect(), tt.shown.ProtoReflect(), "")
 		slices.Sort(hidden)

@@ -46,7 +46,7 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg rotateRequest,
 		if err != nil {
 			return id.ID{}, err
 		}
-		x = idOf(f.GetId())
+		x = id.Of(f.GetId())
 		return id.New(), filespec.Check(ft.kind, f.GetSpec(), msg.GetData())
 	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, next id.ID) error {
@@ -57,7 +57,7 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg rotateRequest,
 			return refusalForSupplier(err, f)
 		}
 		if ifChanged && newest != nil && subtle.ConstantTimeCompare(newest.GetData(), msg.GetData()) == 1 {
-			return unchangedError{idOf(newest.GetId())}
+			return unchangedError{id.Of(newest.GetId())}
 		}
 		return err
 	})
@@ -88,7 +88,7 @@ func newestVersion(snap *store.Snapshot, f *modelv1.File) *modelv1.File {
 	case f.GetRemoving() || len(f.GetReplaces()) > 0:
 		return nil
 	case f.GetRotation().GetState() == modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING:
-		return snap.File(idOf(f.GetRotation().GetNext()))
+		return snap.File(id.Of(f.GetRotation().GetNext()))
 	}
 	return f
 }
@@ -104,7 +104,7 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 	if err := clustervolumes.CheckRotation(tx.Snapshot, f, msg.GetData()); err != nil {
 		return err
 	}
-	if err := checkBackupLoginRotation(ctx, tx, f, msg.GetData()); err != nil {
+	if err := checkBackupSecret(ctx, tx, f, msg.GetData()); err != nil {
 		return err
 	}
 	if err := ft.checkVariables(ctx, tx.Snapshot, f, msg.GetData()); err != nil {
@@ -114,7 +114,7 @@ func (ft fileType) startRotation(ctx context.Context, tx *store.Tx, f *modelv1.F
 	spec := proto.CloneOf(f.GetSpec())
 	spec.Labels = nil // it gets them with the name, and the entry stays small
 	f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
-	err := errors.Join(tx.Claim(store.ClaimRotation, idOf(f.GetId()).String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
+	err := errors.Join(tx.Claim(store.ClaimRotation, id.Of(f.GetId()).String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
 		Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: msg.GetData(), Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: f.GetId(),
 		Release: f.GetRelease(),
 	}))
@@ -148,9 +148,9 @@ func (ft fileType) checkVariables(ctx context.Context, snap *store.Snapshot, f *
 		return nil
 	}
 	for _, u := range ft.users(snap, ft.versions(snap, f)) {
-		spec, tpl := u.service.GetSpec(), snap.Revision(idOf(u.service.GetId()), u.service.GetTarget()).GetTemplate()
+		spec, tpl := u.service.GetSpec(), snap.Revision(id.Of(u.service.GetId()), u.service.GetTarget()).GetTemplate()
 		task := placeholder.Task{Template: tpl, ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: "node", Slot: 1}
-		err := placeholder.CheckSecretData(task, string(data), func(r *modelv1.FileReference) bool { return slices.Contains(u.versions, idOf(r.GetFile())) })
+		err := placeholder.CheckSecretData(task, string(data), func(r *modelv1.FileReference) bool { return slices.Contains(u.versions, id.Of(r.GetFile())) })
 		if err == nil {
 			continue
 		}
@@ -179,7 +179,7 @@ func (ft fileType) rotatedServices(snap *store.Snapshot, f *modelv1.File, next i
 	for _, u := range ft.users(snap, ft.versions(snap, f)) {
 		usesNext := slices.Contains(u.versions, next)
 		out = append(out, rotatedService{
-			id: idOf(u.service.GetId()), name: u.service.GetSpec().GetName(), update: u.service.GetUpdate(),
+			id: id.Of(u.service.GetId()), name: u.service.GetSpec().GetName(), update: u.service.GetUpdate(),
 			usesNext: usesNext, usesOther: !usesNext || len(u.versions) > 1,
 		})
 	}
@@ -201,7 +201,7 @@ func (ft fileType) continueRotations(ctx context.Context, db *store.DB, log *slo
 	var errs []error
 	snap := db.Snapshot()
 	for c := range snap.ClaimsOn(store.ClaimRotation, "") {
-		next := idOf(c.GetOwner())
+		next := id.Of(c.GetOwner())
 		if snap.File(next).GetKind() != ft.kind {
 			continue
 		}
@@ -237,8 +237,8 @@ type rotation struct {
 
 func newRotation(tx *store.Tx, ft fileType, next id.ID) rotation {
 	r := rotation{tx: tx, kind: ft, next: store.WithoutData(tx.File(next))}
-	r.named = store.WithoutData(tx.File(idOf(r.next.GetReplaces())))
-	if holder, held := tx.Holder(store.ClaimRotation, idOf(r.next.GetReplaces()).String()); !held || holder != next {
+	r.named = store.WithoutData(tx.File(id.Of(r.next.GetReplaces())))
+	if holder, held := tx.Holder(store.ClaimRotation, id.Of(r.next.GetReplaces()).String()); !held || holder != next {
 		r.next = nil
 	}
 	return r
@@ -257,7 +257,7 @@ func (r rotation) log(ctx context.Context, log *slog.Logger, step rotationStep, 
 
 // plan returns the next step. Cluster volumes come last, one at a time, because they cannot show that a version fails.
 func (r rotation) plan() rotationStep {
-	step := planRotation(r.named.GetRotation(), r.kind.rotatedServices(r.tx.Snapshot, r.next, idOf(r.next.GetId())))
+	step := planRotation(r.named.GetRotation(), r.kind.rotatedServices(r.tx.Snapshot, r.next, id.Of(r.next.GetId())))
 	ends := step.action == completeRotation || step.action == endFailedRotation
 	if dropped, _ := r.outcome(); ends && clustervolumes.UserOfSecret(r.tx.Snapshot, dropped) != nil {
 		return rotationStep{action: updateVolume}
@@ -297,7 +297,7 @@ func (r rotation) run(step rotationStep) error {
 
 // release ends the claim of the rotation.
 func (r rotation) release() error {
-	return r.tx.Release(store.ClaimRotation, idOf(r.named.GetId()).String(), idOf(r.next.GetId()))
+	return r.tx.Release(store.ClaimRotation, id.Of(r.named.GetId()).String(), id.Of(r.next.GetId()))
 }
 
 // end records that the rotation has failed.
@@ -316,7 +316,7 @@ func (r rotation) moveName() error {
 	name := r.named.GetSpec().GetName()
 	r.next.Replaces, r.next.Spec, r.named.Rotation = nil, r.named.GetSpec(), nil
 	return errors.Join(
-		r.tx.Release(r.kind.claim, name, idOf(r.named.GetId())), r.tx.Claim(r.kind.claim, name, idOf(r.next.GetId())),
+		r.tx.Release(r.kind.claim, name, id.Of(r.named.GetId())), r.tx.Claim(r.kind.claim, name, id.Of(r.next.GetId())),
 		r.tx.PutFile(r.next), r.kind.retire(r.tx, r.named))
 }
 
@@ -336,7 +336,7 @@ func (r rotation) setVersion(service id.ID, to *modelv1.File) error {
 }
 
 func (r rotation) usesNext(t *modelv1.TaskTemplate) bool {
-	return refersTo(filespec.ReferencesOf(r.kind.kind, t), idOf(r.next.GetId()))
+	return refersTo(filespec.ReferencesOf(r.kind.kind, t), id.Of(r.next.GetId()))
 }
 
 // restore lets a service return to its previous revision, so that tasks that have not been replaced

@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -35,7 +34,7 @@ func (w *world) rotate(data string) id.ID {
 		w.Fatal(err)
 	}
 	w.continueRotations()
-	return idOf(resp.GetId())
+	return id.Of(resp.GetId())
 }
 
 func (w *world) continueRotations() {
@@ -83,7 +82,7 @@ func TestTheNameMovesAfterAllServicesHaveTheNextVersion(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "secret key is being rotated", "ctl secret inspect --pretty key")
 	w.endUpdate(a, updateCompleted)
 	w.wantSecret(first, a, second)
-	if list, err := w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{}); err != nil || len(list.GetSecrets()) != 1 || idOf(list.GetSecrets()[0].GetId()) != first || len(list.GetUsers()) != 2 {
+	if list, err := w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{}); err != nil || len(list.GetSecrets()) != 1 || id.Of(list.GetSecrets()[0].GetId()) != first || len(list.GetUsers()) != 2 {
 		t.Errorf("list during the rotation: %v, %v; want only the former version with two services", list, err)
 	}
 	w.endUpdate(b, updateCompleted)
@@ -111,7 +110,7 @@ func TestAFormerVersionAnswersByItsIDWhileARollbackNeedsIt(t *testing.T) {
 	second := w.rotate("two")
 	w.endUpdate(a, updateCompleted)
 	for ref, want := range map[string]id.ID{"key": second, second.String(): second, first.String(): first} {
-		if resp, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: ref}); err != nil || idOf(resp.GetSecret().GetId()) != want || resp.GetSecret().GetSpec().GetName() != "key" {
+		if resp, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: ref}); err != nil || id.Of(resp.GetSecret().GetId()) != want || resp.GetSecret().GetSpec().GetName() != "key" {
 			t.Errorf("secret %s: %v, %v; want the version %s", ref, resp, err, want)
 		}
 	}
@@ -245,7 +244,6 @@ func TestARotationStopsATaskOnlyWhenItsSuccessorIsPrepared(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := readyWorld(t)
-		w.raiseTo(featurelevel.Fourth)
 		first := w.secret("key", "one")
 		a := w.serviceWith("a", withSecrets("key"))
 		w.Settle(nil)
@@ -258,7 +256,7 @@ func TestARotationStopsATaskOnlyWhenItsSuccessorIsPrepared(t *testing.T) {
 			w.Settle(func(*store.Task) *modelv1.TaskStatus { return &modelv1.TaskStatus{State: step.next} })
 			snap, got := w.snapshot(), map[id.ID]taskstate.State{}
 			for task := range snap.TasksByService(a) {
-				got[idOf(snap.Revision(a, task.Revision).GetTemplate().GetSecrets()[0].GetFile())] = task.Observed
+				got[id.Of(snap.Revision(a, task.Revision).GetTemplate().GetSecrets()[0].GetFile())] = task.Observed
 			}
 			if want := (map[id.ID]taskstate.State{first: step.old, second: step.next}); !maps.Equal(got, want) {
 				t.Fatalf("tasks by the version of their secret: %v, want %v", got, want)

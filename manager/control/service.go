@@ -36,7 +36,7 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 	}
 	viewer := newServiceViewer(snap)
 	resp.Services, resp.NextPage = listPage(msg.GetPage(), snap.Services(), func(svc *modelv1.Service) (*controlv1.ServiceView, bool) {
-		if !servicePasses(svc, f) || !usesOneOf(snap, idOf(svc.GetId()), networks) {
+		if !servicePasses(svc, f) || !usesOneOf(snap, id.Of(svc.GetId()), networks) {
 			return nil, false
 		}
 		view := viewer.view(svc)
@@ -49,7 +49,7 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 }
 
 func servicePasses(svc *modelv1.Service, f *controlv1.Filter) bool {
-	return lookup.IDPasses(idOf(svc.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), svc.GetSpec().GetName()) &&
+	return lookup.IDPasses(id.Of(svc.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), svc.GetSpec().GetName()) &&
 		lookup.LabelsPass(svc.GetSpec().GetLabels(), f.GetLabels()) && modePasses(svc.GetSpec(), f.GetModes())
 }
 
@@ -85,7 +85,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, image imageAnswer) (warnings []string, err error) {
 	a := newAdmission(tx, x, newSettings)
 	a.chooseTarget, a.wanted = a.applySettings, wanted{
-		spec: msg.GetSpec(), networks: networkEdit{add: msg.GetNetworks()}, auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image,
+		spec: msg.GetSpec(), networks: networkEdit{add: msg.GetNetworks()}, auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, stack: msg.GetStack(),
 		template: cmp.Or(proto.CloneOf(msg.GetTemplate()), &modelv1.TaskTemplate{}), // so that one error reports all missing fields
 	}
 	err = a.admit()
@@ -103,7 +103,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 			image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg))
 			checked = s.withoutFormerPlatforms(ctx, snap, svc, msg)
 		}
-		return idOf(svc.GetId()), err
+		return id.Of(svc.GetId()), err
 	}
 	var changed, warnings []string
 	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
@@ -127,7 +127,7 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest, ima
 	a := newAdmission(tx, x, newSettings)
 	a.chooseTarget, a.wanted = a.applySettings, wanted{
 		spec: msg.GetSpec(), networks: networkEdit{remove: msg.GetNetworksRm(), add: msg.GetNetworksAdd()}, latestDefaults: msg.GetLatestDefaults(),
-		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, canaries: msg.GetCanaries(),
+		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image, canaries: msg.GetCanaries(), stack: msg.GetStack(),
 	}
 	switch {
 	case msg.GetPreviousRelease():
@@ -173,7 +173,12 @@ func hasSettingsOf(svc *modelv1.Service, version uint64) bool {
 // old tasks. Only the name of an exclusive service is free when its containers have ended.
 func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveServiceRequest) (*controlv1.RemoveServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(lookup.Service(snap, msg.GetRef())) }
-	a, err := s.change(ctx, msg, find, removeService)
+	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+		if err := checkTasksCanStop(tx.Snapshot, x); err != nil {
+			return err
+		}
+		return removeService(tx, x)
+	})
 	return &controlv1.RemoveServiceResponse{Id: a.Object.Bytes()}, err
 }
 

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca/serviceca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/rpc"
@@ -21,7 +20,6 @@ import (
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/logins"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/keys/servicekeys"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -43,9 +41,7 @@ func (s *Server) RotateServiceCA(ctx context.Context, msg *controlv1.RotateServi
 
 func nextServiceKeys(ctx context.Context, snap *store.Snapshot, msg *controlv1.RotateServiceCARequest) (keys serviceca.Keys, err error) {
 	c, isGiven := snap.Cluster(), len(msg.GetChain())+len(msg.GetKey()) > 0
-	switch has := snap.FeatureLevel(); {
-	case has < featurelevel.Fourth:
-		return keys, request.RefuseLevel("certificates for services need", featurelevel.Fourth, has)
+	switch {
 	case !isAdmin(ctx) && (isGiven || msg.GetNow() || msg.GetGenerate()):
 		return keys, rpc.Errorf(errdefs.ErrPermissionDenied, "rotate the CA of the services: only an admin may use --now, --generate or --ca-cert")
 	case !isGiven && !msg.GetNow() && !msg.GetGenerate() && serviceca.NewestRoot(c.GetServiceCa()).GetGiven():
@@ -94,7 +90,7 @@ func applyCertSettings(snap *store.Snapshot, c *modelv1.Cluster) error {
 
 func servicesWithIdentity(snap *store.Snapshot) (names []string) {
 	for svc := range snap.Services() {
-		x := idOf(svc.GetId())
+		x := id.Of(svc.GetId())
 		hasIdentity := func(revision uint64) bool { return snap.Revision(x, revision).GetTemplate().GetIdentity() != nil }
 		uses := hasIdentity(svc.GetTarget())
 		for t := range snap.TasksByService(x) {
@@ -164,7 +160,7 @@ func identityWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec, old, next
 // scheduled job would show that only at its first run.
 func (a *admission) loginWarnings(t *modelv1.TaskTemplate) []string {
 	leadsOutside := func(m *modelv1.NetworkMembership) bool {
-		return !a.tx.Network(idOf(m.GetNetwork())).GetSpec().GetInternal()
+		return !a.tx.Network(id.Of(m.GetNetwork())).GetSpec().GetInternal()
 	}
 	prefix := "service " + a.name + `: "ctl login" cannot reach the managers, because `
 	switch {

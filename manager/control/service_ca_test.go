@@ -37,12 +37,6 @@ func setCertSettings(w *controltest.World, s *modelv1.ServiceCertSettings) error
 func TestTheFirstIdentityCreatesACAWhoseKeysNoUserSees(t *testing.T) {
 	t.Parallel()
 	w := controltest.NewWorld(t, 1)
-	_, created := w.CreateService(w.Ctx(), webWithIdentity())
-	_, rotated := w.RotateServiceCA(w.Ctx(), &controlv1.RotateServiceCARequest{RequestId: swarmtest.NewRequestID()})
-	for _, err := range []error{created, rotated, setCertSettings(w, &modelv1.ServiceCertSettings{Reserve: -1})} {
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 4", "")
-	}
-	w.EnableHandovers()
 	resp, err := w.CreateService(w.Ctx(), webWithIdentity())
 	if err != nil || !strings.Contains(strings.Join(resp.GetWarnings(), ""), "--identity-opt signal=HUP") {
 		t.Fatalf("warnings %q, error %v", resp.GetWarnings(), err)
@@ -59,7 +53,6 @@ func TestTheFirstIdentityCreatesACAWhoseKeysNoUserSees(t *testing.T) {
 func TestSettingsRenewTheCertificatesAndTheDomainStaysWhileItIsUsed(t *testing.T) {
 	t.Parallel()
 	w, own := controltest.NewWorld(t, 1), &modelv1.ServiceCertSettings{TrustDomain: "example.test"}
-	w.EnableHandovers()
 	w.Task(11, w.Create(webWithIdentity()), 1, 1, taskstate.Running)
 	w.WantRefusal(setCertSettings(w, own), errdefs.IsFailedPrecondition, "is in the certificates of", "--identity=false web")
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Identity = nil }); err != nil {
@@ -84,7 +77,6 @@ func TestSettingsRenewTheCertificatesAndTheDomainStaysWhileItIsUsed(t *testing.T
 func TestARootStaysTrustedForTheCertificatesOfFormerSettings(t *testing.T) {
 	t.Parallel()
 	w, week := controltest.NewWorld(t, 1), 168*time.Hour
-	w.EnableHandovers()
 	w.Create(webWithIdentity())
 	err := errors.Join(setCertSettings(w, &modelv1.ServiceCertSettings{Reserve: int64(week)}), setCertSettings(w, &modelv1.ServiceCertSettings{Reserve: -1}))
 	_, rotateErr := w.RotateServiceCA(w.Ctx(), &controlv1.RotateServiceCARequest{RequestId: swarmtest.NewRequestID()})
@@ -96,7 +88,6 @@ func TestARootStaysTrustedForTheCertificatesOfFormerSettings(t *testing.T) {
 func TestARotatorRotatesOnceForEachRequestAndSuppliesNoCA(t *testing.T) {
 	t.Parallel()
 	w := controltest.NewWorld(t, 1)
-	w.EnableHandovers()
 	w.Create(webWithIdentity())
 	ctx, req := rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, User: "job", UserRole: modelv1.UserRole_USER_ROLE_ROTATOR}), &controlv1.RotateServiceCARequest{RequestId: swarmtest.NewRequestID()}
 	for range 2 {
@@ -114,7 +105,6 @@ func TestARotatorRotatesOnceForEachRequestAndSuppliesNoCA(t *testing.T) {
 func TestTheListAndTheExplanationSayWhyATaskHasNoCertificate(t *testing.T) {
 	t.Parallel()
 	w := controltest.NewWorld(t, 2)
-	w.EnableHandovers()
 	req := webWithIdentity()
 	req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 6}}
 	web := w.Create(req)

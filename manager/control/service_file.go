@@ -32,13 +32,13 @@ func resolveFiles(tx *store.Tx, service string, tpl, before *modelv1.TaskTemplat
 func (ft fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*modelv1.FileReference) error {
 	ref := r.GetName()
 	if len(r.GetFile()) > 0 {
-		ref = idOf(r.GetFile()).String()
+		ref = id.Of(r.GetFile()).String()
 	}
 	f, err := ft.find(tx.Snapshot, ref)
 	if err != nil {
 		return err
 	}
-	x := idOf(f.GetId())
+	x := id.Of(f.GetId())
 	if f.GetRemoving() && !refersTo(before, x) {
 		return rpc.Errorf(errdefs.ErrNotFound, "%s %s was removed", ft.name, f.GetSpec().GetName())
 	}
@@ -50,17 +50,17 @@ func (ft fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*mod
 // claimFiles makes the claims of a service equal to the secrets and configs of the revisions that
 // it may run, and the configs that only its previous release has. While such a claim exists, the store keeps their data.
 func claimFiles(tx *store.Tx, svc *modelv1.Service) error {
-	x, revisions := idOf(svc.GetId()), lookup.UsedRevisions(tx.Snapshot, svc)
+	x, revisions := id.Of(svc.GetId()), lookup.UsedRevisions(tx.Snapshot, svc)
 	for _, ft := range []fileType{secrets, configs} {
 		var used []id.ID
 		for _, number := range revisions {
 			for _, r := range filespec.ReferencesOf(ft.kind, tx.Revision(x, number).GetTemplate()) {
-				used = append(used, idOf(r.GetFile()))
+				used = append(used, id.Of(r.GetFile()))
 			}
 		}
 		if ft == configs {
 			for _, r := range lookup.ConfigsOfPreviousRelease(tx.Snapshot, svc) {
-				used = append(used, idOf(r.GetFile()))
+				used = append(used, id.Of(r.GetFile()))
 			}
 		}
 		if err := claimUsed(tx, ft.storeKind(), x, used); err != nil {

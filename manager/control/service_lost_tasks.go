@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -20,7 +21,7 @@ func lostTaskWarnings(snap *store.Snapshot, old, svc *modelv1.Service) (warnings
 		return nil
 	}
 	var lost, available []*store.Task
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
+	for t := range snap.TasksByService(id.Of(svc.GetId())) {
 		switch status := snap.Node(t.Node).GetStatus(); {
 		case t.Terminal(), t.Observed < taskstate.Starting:
 		case status.GetState() != modelv1.NodeState_NODE_STATE_DOWN:
@@ -36,7 +37,7 @@ func lostTaskWarnings(snap *store.Snapshot, old, svc *modelv1.Service) (warnings
 		warnings = append(warnings, fmt.Sprintf("service %s: these tasks can keep running unchanged until their nodes answer again: %s", name, display.TaskNames(snap, lost)))
 	}
 	stays := func(t *store.Task) bool { return t.Slot <= replicas }
-	if replicas > 0 && len(available) > 0 && !slices.ContainsFunc(available, stays) && reconcile.SlotsHaveData(snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()) {
+	if replicas > 0 && len(available) > 0 && !slices.ContainsFunc(available, stays) && reconcile.SlotsHaveData(snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()) {
 		warnings = append(warnings, fmt.Sprintf("service %s loses all its available tasks, because the lowest slots stay with their volumes; to undo this: ctl service scale %s=%d",
 			name, name, old.GetSpec().GetReplicated().GetReplicas()))
 	}

@@ -36,9 +36,6 @@ func (e networkEdit) apply(tx *store.Tx, service string, have, before []*modelv1
 	if len(have)+len(e.remove)+len(add) == 0 {
 		return nil, nil
 	}
-	if err := networkLevel(tx.Snapshot); err != nil {
-		return nil, err
-	}
 	out, err := disconnect(tx.Snapshot, have, e.remove)
 	if err != nil {
 		return nil, err
@@ -69,7 +66,7 @@ func disconnect(snap *store.Snapshot, all []*modelv1.NetworkMembership, refs []s
 // disconnectWarnings returns a warning for each network in refs that a service is not connected to. old is the service before the
 // update that disconnects it.
 func disconnectWarnings(snap *store.Snapshot, old *modelv1.Service, refs []string) (warnings []string) {
-	have := snap.Revision(idOf(old.GetId()), old.GetTarget()).GetTemplate().GetNetworks()
+	have := snap.Revision(id.Of(old.GetId()), old.GetTarget()).GetTemplate().GetNetworks()
 	for _, ref := range refs {
 		if x, err := memberNetwork(snap, have, ref); err == nil && !x.IsZero() && !connectedTo(have, x) {
 			warnings = append(warnings, fmt.Sprintf("service %s was not connected to network %s", old.GetSpec().GetName(), snap.Network(x).GetSpec().GetName()))
@@ -86,7 +83,7 @@ func connect(tx *store.Tx, service string, all []*modelv1.NetworkMembership, ref
 		if err != nil {
 			return nil, err
 		}
-		if connectedTo(all, idOf(m.GetNetwork())) {
+		if connectedTo(all, id.Of(m.GetNetwork())) {
 			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s is already attached to network %s", service, ref.GetRef()),
 				"to change its aliases, also remove the network in the same command: --network-rm "+ref.GetRef())
 		}
@@ -99,7 +96,7 @@ func connect(tx *store.Tx, service string, all []*modelv1.NetworkMembership, ref
 // because one that is being removed has no name.
 func memberNetwork(snap *store.Snapshot, have []*modelv1.NetworkMembership, ref string) (id.ID, error) {
 	for _, m := range have {
-		if x := idOf(m.GetNetwork()); snap.Network(x).GetSpec().GetName() == ref {
+		if x := id.Of(m.GetNetwork()); snap.Network(x).GetSpec().GetName() == ref {
 			return x, nil
 		}
 	}
@@ -143,7 +140,7 @@ func checkMemberships(tx *store.Tx, service string, all, before []*modelv1.Netwo
 	var f faults.List
 	servicespec.ValidateNetworkCount(&f, len(all))
 	for i, m := range all {
-		x := idOf(m.GetNetwork())
+		x := id.Of(m.GetNetwork())
 		n := tx.Network(x)
 		f.Check(n != nil, "network %x does not exist", m.GetNetwork())
 		f.Check(!n.GetRemoving() || connectedTo(before, x), "network %s is being removed", n.GetSpec().GetName())
@@ -164,11 +161,11 @@ func connectedTo(all []*modelv1.NetworkMembership, x id.ID) bool {
 // claimNetworks makes the claims of a service equal to the networks of the revisions that it
 // may run. While such a claim exists, the leader does not delete the network.
 func claimNetworks(tx *store.Tx, svc *modelv1.Service) error {
-	x := idOf(svc.GetId())
+	x := id.Of(svc.GetId())
 	var used []id.ID
 	for _, number := range lookup.UsedRevisions(tx.Snapshot, svc) {
 		for _, m := range tx.Revision(x, number).GetTemplate().GetNetworks() {
-			used = append(used, idOf(m.GetNetwork()))
+			used = append(used, id.Of(m.GetNetwork()))
 		}
 	}
 	return claimUsed(tx, store.KindNetwork, x, used)
@@ -182,7 +179,7 @@ func networkIDs(snap *store.Snapshot, f *controlv1.Filter) (out []id.ID, err err
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, idOf(n.GetId()))
+		out = append(out, id.Of(n.GetId()))
 	}
 	return out, nil
 }
@@ -215,7 +212,7 @@ func tasksIn(snap *store.Snapshot, network id.ID) iter.Seq[*store.Task] {
 // networkSummaries returns the networks to which a service and its template refer.
 func networkSummaries(snap *store.Snapshot, svc *modelv1.Service, tpl *modelv1.TaskTemplate) (out []*controlv1.NetworkSummary) {
 	add := func(x []byte) {
-		n := snap.Network(idOf(x))
+		n := snap.Network(id.Of(x))
 		if n != nil && !slices.ContainsFunc(out, func(s *controlv1.NetworkSummary) bool { return bytes.Equal(s.GetId(), x) }) {
 			out = append(out, &controlv1.NetworkSummary{Id: x, Name: n.GetSpec().GetName(), Subnets: n.GetSubnets(), Ipv6: n.GetSpec().GetIpv6()})
 		}

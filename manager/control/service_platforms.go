@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -26,7 +26,7 @@ const platformsTimeout = 3 * time.Second
 // withoutFormerPlatforms returns msg, or a copy with what the registry says if msg gives a new image the platforms of the
 // present one. A client that does not know platforms sends them back with any image, and the request does not show that.
 func (s *Server) withoutFormerPlatforms(ctx context.Context, snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) *controlv1.UpdateServiceRequest {
-	running, next := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate(), msg.GetTemplate()
+	running, next := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate(), msg.GetTemplate()
 	former := running.GetPlacement().GetPlatforms()
 	if len(former) == 0 || !slices.Equal(former, next.GetPlacement().GetPlatforms()) || hasImageOf(next, running) {
 		return msg
@@ -51,13 +51,11 @@ func hasImageOf(t, stored *modelv1.TaskTemplate) bool {
 
 // choosePlatforms sets the platforms with which next is stored. An unchanged image neither gains nor loses them, because
 // that would replace the tasks. The caller owns next. Both templates may be nil.
-func choosePlatforms(level uint32, next, running *modelv1.TaskTemplate) {
+func choosePlatforms(next, running *modelv1.TaskTemplate) {
 	sent, stored := next.GetPlacement().GetPlatforms(), running.GetPlacement().GetPlatforms()
 	switch {
 	case next == nil:
 		return
-	case level < featurelevel.Fourth:
-		clusterspec.SetPlatforms(next, nil)
 	case hasImageOf(next, running) && (len(sent) == 0 || len(stored) == 0):
 		clusterspec.SetPlatforms(next, stored)
 	}

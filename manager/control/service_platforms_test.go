@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -45,7 +44,6 @@ func TestPlatformsBelongToTheImage(t *testing.T) {
 		"the former ones, without registry": {amd, "new" + digest, amd, "", 2},
 	} {
 		w := newWorld(t, 1)
-		w.raiseTo(featurelevel.Fourth)
 		w.cfg.ImagePlatforms = func(_ context.Context, image string, _ *modelv1.RegistryAuth) ([]string, error) {
 			if found := registry[image]; found != nil {
 				return found, nil
@@ -60,31 +58,6 @@ func TestPlatformsBelongToTheImage(t *testing.T) {
 		v := w.View("web")
 		if got := strings.Join(v.GetTemplate().GetPlacement().GetPlatforms(), " "); err != nil || got != tt.want || v.GetService().GetTarget() != tt.revision {
 			t.Errorf("%s: platforms %q in revision %d, error %v; want %q in revision %d", name, got, v.GetService().GetTarget(), err, tt.want, tt.revision)
-		}
-	}
-}
-
-func TestPlatformsAreStoredFromLevelFourAndNeedNoNewAgent(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.raiseTo(featurelevel.Third)
-	x := w.Create(webFor("linux/arm64"))
-	for _, image := range []string{"alpine", "alpine:2", "alpine:3"} {
-		var want []string
-		if image == "alpine:3" {
-			w.raiseTo(featurelevel.Fourth)
-			want = []string{"linux/arm64"}
-		}
-		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) {
-			req.Template.Container.Image, req.Template.Placement = image, &modelv1.Placement{Platforms: []string{"linux/arm64"}}
-		}); err != nil {
-			t.Fatal(err)
-		}
-		for _, number := range []uint64{1, w.Snapshot().Service(x).GetTarget()} {
-			r := w.Snapshot().Revision(x, number)
-			if got := r.GetTemplate().GetPlacement().GetPlatforms(); number > 1 && !slices.Equal(got, want) || number == 1 && got != nil || r.GetFeatureLevel() >= featurelevel.Fourth {
-				t.Errorf("%s: revision %d has the platforms %q for agents of level %d", image, number, got, r.GetFeatureLevel())
-			}
 		}
 	}
 }
@@ -104,7 +77,6 @@ func TestInvalidPlatformsAreRefused(t *testing.T) {
 func TestAnImageForNoNodeCausesAWarning(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseTo(featurelevel.Fourth)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: swarmtest.Num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Os: "linux", Architecture: "amd64"},
 	}}})

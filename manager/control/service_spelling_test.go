@@ -6,15 +6,12 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
-func TestASpellingIsStoredFromLevelThreeAndReplacesNoTask(t *testing.T) {
+func TestASpellingIsStoredAndReplacesNoTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	w.Create(web())
 	step := func(sent, want string) {
 		t.Helper()
@@ -25,8 +22,6 @@ func TestASpellingIsStoredFromLevelThreeAndReplacesNoTask(t *testing.T) {
 			t.Errorf("after %q: spelling %q and revision %d, want %q and 1", sent, svc.GetDockerSpelling(), svc.GetTarget(), want)
 		}
 	}
-	step("one", "")
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 	step("two", "two")
 	step("", "two")
 	if got := discoveredService(w.View("web")).GetService().GetDockerSpelling(); len(got) > 0 {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -22,20 +23,22 @@ func TestAServiceIsStoredComplete(t *testing.T) {
 	w := newWorld(t, 1)
 	x := w.Create(web())
 	v := w.View("web")
-	policy := &modelv1.UpdateConfig{
-		Parallelism: 1, Monitor: int64(5 * time.Second),
-		FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
+	policy := func(wait modelv1.UpdateWait) *modelv1.UpdateConfig {
+		return &modelv1.UpdateConfig{
+			Parallelism: 1, Monitor: int64(5 * time.Second), Wait: wait,
+			FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
+		}
 	}
 	want := &controlv1.ServiceView{
 		Service: &modelv1.Service{
 			Id: x.Bytes(), Current: 1, Target: 1, LastRevision: 1,
 			Spec: &modelv1.ServiceSpec{
 				Name: "web", Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}},
-				Update: policy, Rollback: policy,
+				Update: policy(waitMonitored), Rollback: policy(waitRunning),
 				Restart: &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY, Delay: int64(5 * time.Second)},
 			},
 		},
-		Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{
+		Template: &modelv1.TaskTemplate{Defaults: 1, Container: &modelv1.ContainerSpec{
 			Image: "docker.io/library/alpine:latest", StopGracePeriod: int64(10 * time.Second),
 		}},
 		Desired: 1,
@@ -67,12 +70,12 @@ func TestTheNameOfAServiceIsFreeOnceItIsRemoved(t *testing.T) {
 		}
 	}
 	remove("web")
-	if got := w.View("web").GetService(); idOf(got.GetId()) != old || !got.GetRemoving() {
+	if got := w.View("web").GetService(); id.Of(got.GetId()) != old || !got.GetRemoving() {
 		t.Errorf("service web = %v, want the one that is being removed", got)
 	}
 	remove("web") // a second removal succeeds
 	made := w.Create(web())
-	if got := idOf(w.View("web").GetService().GetId()); got != made {
+	if got := id.Of(w.View("web").GetService().GetId()); got != made {
 		t.Errorf("service web = %v, want the new service %v", got, made)
 	}
 	if got := w.View(old.String()).GetService(); !got.GetRemoving() {

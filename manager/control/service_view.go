@@ -7,6 +7,7 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -16,17 +17,18 @@ import (
 type serviceViewer struct {
 	snap *store.Snapshot
 	// lost has, by service, the number of tasks that count as running in the store but are on a lost node.
-	lost     map[id.ID]int
-	coverage display.Coverage
+	lost      map[id.ID]int
+	coverage  display.Coverage
+	misplaced volumes.Misplacements
 }
 
 func newServiceViewer(snap *store.Snapshot) serviceViewer {
-	return serviceViewer{snap, countLostTasks(snap), display.NewCoverage(snap)}
+	return serviceViewer{snap, countLostTasks(snap), display.NewCoverage(snap), volumes.FindMisplacements(snap)}
 }
 
 // view returns a service with its templates and the numbers of its tasks.
 func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
-	snap, x := v.snap, idOf(svc.GetId())
+	snap, x := v.snap, id.Of(svc.GetId())
 	count, lost := snap.ServiceCount(x), v.lost[x]
 	view := &controlv1.ServiceView{
 		Service:          withoutAuths(svc),
@@ -42,6 +44,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 	}
 	view.Identity = namesInCertificates(snap, svc, view.GetTemplate())
 	view.Images = lookup.ImageVerdicts(snap, svc)
+	view.MountFault = v.misplaced.Fault(snap, svc)
 	countRun(snap, view)
 	if svc.GetRemoving() {
 		view.Desired = 0
@@ -80,7 +83,7 @@ func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 		if !down && reboot == 0 && len(n.GetStatus().GetUnresponsiveTasks()) == 0 {
 			continue
 		}
-		for t := range snap.TasksByNode(idOf(n.GetId())) {
+		for t := range snap.TasksByNode(id.Of(n.GetId())) {
 			gone := down || t.EndedByReboot(reboot) || sickness.OfTask(n.GetStatus(), t.ID).GetProgramEnded()
 			if t.Available() && gone {
 				if counts == nil {

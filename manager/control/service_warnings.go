@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -59,18 +59,14 @@ func dockerSocketWarnings(name string, tpl *modelv1.TaskTemplate) []string {
 	return nil
 }
 
-// outageWarnings returns the warnings for a new template with which a service runs nowhere, or writes one volume twice.
-func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
-	spec, revision := svc.GetSpec(), snap.Revision(idOf(svc.GetId()), svc.GetTarget())
-	if spec.GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && slices.ContainsFunc(revision.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {
-		warnings = append(warnings, fmt.Sprintf("service %s: under start-first, the old and the new task use a pinned volume at the same time; "+
-			"for a database, use --update-order stop-first", spec.GetName()))
-	}
+// outageWarnings returns the warnings for a new template with which a service runs nowhere.
+func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) []string {
+	spec, revision := svc.GetSpec(), snap.Revision(id.Of(svc.GetId()), svc.GetTarget())
 	// The tasks of other services show the reason, and their users know all their constraints.
 	team := snap.TeamOf(spec.GetName())
 	if spec.GetGlobal() == nil && team == nil || teams.HasNode(snap, team, revision) {
-		return warnings
+		return nil
 	}
-	return append(warnings, fmt.Sprintf("service %s runs on no node, because none satisfies %s", spec.GetName(),
-		strings.Join(slices.Concat(team.GetSpec().GetConstraints(), revision.GetTemplate().GetPlacement().GetConstraints()), " and ")))
+	return []string{fmt.Sprintf("service %s runs on no node, because none satisfies %s", spec.GetName(),
+		strings.Join(slices.Concat(team.GetSpec().GetConstraints(), revision.GetTemplate().GetPlacement().GetConstraints()), " and "))}
 }

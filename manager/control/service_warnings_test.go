@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -73,7 +74,7 @@ func TestWarningForAShortRestartWindow(t *testing.T) {
 			t.Errorf("%+v: CreateService returned warnings %q, error %v", tt, made.GetWarnings(), err)
 			continue
 		}
-		v, err := w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: idOf(made.GetId()).String()})
+		v, err := w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: id.Of(made.GetId()).String()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +86,7 @@ func TestWarningForAShortRestartWindow(t *testing.T) {
 	}
 }
 
-func TestAServiceThatRunsNowhereOrSharesItsVolumeGetsAWarning(t *testing.T) {
+func TestAServiceThatRunsNowhereGetsAWarning(t *testing.T) {
 	t.Parallel()
 	global := func(constraint string) func(*controlv1.CreateServiceRequest) {
 		return func(req *controlv1.CreateServiceRequest) {
@@ -96,14 +97,8 @@ func TestAServiceThatRunsNowhereOrSharesItsVolumeGetsAWarning(t *testing.T) {
 	for want, change := range map[string]func(*controlv1.CreateServiceRequest){
 		"": global("node.labels.typo!=y"),
 		"service web runs on no node, because none satisfies node.labels.typo==y": global("node.labels.typo==y"),
-		"the old and the new task use a pinned volume at the same time": func(req *controlv1.CreateServiceRequest) {
-			req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{}}
-			req.Spec.Update = &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
-			req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/db", VolumeOptions: map[string]string{"pin": "true"}}}
-		},
 	} {
 		w, req := newWorld(t, 1), web()
-		w.RaiseToLevelTwo()
 		change(req)
 		resp, err := w.CreateService(w.Ctx(), req)
 		if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, want) || want == "" && strings.Contains(got, "no node") {

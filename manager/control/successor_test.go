@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -22,7 +23,6 @@ const (
 func newHandover(t *testing.T, role modelv1.TaskRole, state taskstate.State) *world {
 	t.Helper()
 	w := newWorld(t, 2)
-	w.EnableHandovers()
 	x := w.Create(web())
 	w.TaskWithRole(10, x, 1, 1, incumbent, taskstate.Running)
 	w.TaskWithRole(11, x, 1, 2, role, state)
@@ -34,7 +34,7 @@ func TestAHeldTaskHasTheDesiredStateReady(t *testing.T) {
 	w := newHandover(t, heldRole, taskstate.Preparing)
 	for desired, want := range map[taskstate.State]byte{taskstate.Running: 10, taskstate.Ready: 11} {
 		resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Desired: []taskstate.State{desired}}})
-		if got := resp.GetTasks(); err != nil || len(got) != 1 || idOf(got[0].GetTask().GetId()) != num(want) {
+		if got := resp.GetTasks(); err != nil || len(got) != 1 || id.Of(got[0].GetTask().GetId()) != num(want) {
 			t.Errorf("%v: got %v, %v; want task %d", desired, got, err, want)
 		}
 	}
@@ -62,7 +62,6 @@ func TestTheLossOfASuccessorInterruptsNoTask(t *testing.T) {
 func TestTheRevisionOfASlotIsInUseUntilASuccessorTakesOver(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.EnableHandovers()
 	x := w.Create(web())
 	w.TaskWithRole(10, x, 1, 1, incumbent, taskstate.Running)
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
@@ -85,7 +84,6 @@ func TestAGlobalServiceCountsTheNodesThatItLeavesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 6)
-		w.EnableHandovers()
 		req := web()
 		req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname!=dev06"}}
@@ -106,7 +104,6 @@ func TestACompletedRunKeepsTheNodesThatItHasLeftOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
-		w.EnableHandovers()
 		w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		w.MarkDown(2, now(w.snapshot()))
 		req := web()

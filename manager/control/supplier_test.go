@@ -13,12 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,30 +32,26 @@ func (w *world) createSupplier(role modelv1.UserRole, names ...string) (*modelv1
 func newSupplierWorld(t *testing.T, names ...string) (*world, context.Context) {
 	t.Helper()
 	w := newFileWorld(t)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 	u, err := w.createSupplier(supplierRole, names...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return w, rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, User: "sync", UserRole: supplierRole, UserIdentity: ca.UserIdentity{User: idOf(u.GetId())}})
+	return w, rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, User: "sync", UserRole: supplierRole, UserIdentity: ca.UserIdentity{User: id.Of(u.GetId())}})
 }
 
 func (w *world) rotateIfChanged(ctx context.Context, ref, data string) (*controlv1.RotateSecretResponse, error) {
 	return w.RotateSecret(ctx, &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: ref, Data: []byte(data), IfChanged: true})
 }
 
-func TestASupplierNeedsLevelFiveAndUpToTwentyExactNames(t *testing.T) {
+func TestASupplierNeedsUpToTwentyExactNames(t *testing.T) {
 	t.Parallel()
-	w := newFileWorld(t)
-	_, err := w.createSupplier(supplierRole, "key")
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the role supplier needs feature level 5", rpc.FeatureLevelHint)
-	w, _ = newSupplierWorld(t, "key")
+	w, _ := newSupplierWorld(t, "key")
 	for names, want := range map[string]string{"": "0 secrets", strings.Repeat("a ", 21): "want 1 to 20", "db-*": `name "db-*"`} {
 		if _, err := w.createSupplier(supplierRole, strings.Fields(names)...); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("secrets %q: %v, want %q", names, err, want)
 		}
 	}
-	_, err = w.createSupplier(modelv1.UserRole_USER_ROLE_OPERATOR, "key")
+	_, err := w.createSupplier(modelv1.UserRole_USER_ROLE_OPERATOR, "key")
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "only a supplier", "")
 }
 
@@ -82,7 +76,7 @@ func TestASupplierCannotCompareWhileARotationIsRefused(t *testing.T) {
 			_, err := w.rotateIfChanged(supplier, "key", guess)
 			w.WantRefusal(err, errdefs.IsFailedPrecondition, why, "try again later")
 		}
-		if resp, err := w.rotateIfChanged(w.Ctx(), "key", "two"); !resp.GetUnchanged() || idOf(resp.GetId()) != next || len(resp.GetUsers()) != 1 {
+		if resp, err := w.rotateIfChanged(w.Ctx(), "key", "two"); !resp.GetUnchanged() || id.Of(resp.GetId()) != next || len(resp.GetUsers()) != 1 {
 			t.Errorf("an operator gets %v, %v; want the newest version unchanged, with its service", resp, err)
 		}
 		w.endUpdate(service, updateCompleted)
@@ -123,7 +117,7 @@ func (w *world) beyondKey() string {
 		}
 	}
 	for svc := range snap.Services() {
-		template := proto.CloneOf(snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate())
+		template := proto.CloneOf(snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate())
 		for _, r := range template.GetSecrets() {
 			if r.GetName() == "key" {
 				r.File = nil
@@ -180,7 +174,7 @@ func (w *world) checkSupplierCalls(supplier context.Context, ref, data string) {
 	if seen := fmt.Sprint(state, resp, err, rpc.HintOf(err)); strings.Contains(seen, "hidden") || strings.Contains(seen, "user:") {
 		w.Errorf("the supplier sees %s", seen)
 	}
-	named := before.File(idOf(state.GetId()))
+	named := before.File(id.Of(state.GetId()))
 	if (err != nil) != filespec.IsRotating(named) || err == nil && resp.GetUnchanged() != (string(named.GetData()) == data) {
 		w.Errorf("data %s for %v: %v, %v", data, named, resp, err)
 	}

@@ -23,7 +23,7 @@ func taskName(v *controlv1.TaskView) string {
 	if slot := v.GetTask().GetSlot(); slot != 0 {
 		return v.GetServiceName() + "." + strconv.FormatUint(slot, 10)
 	}
-	return v.GetServiceName() + "." + idOf(v.GetTask().GetNode()).String()
+	return v.GetServiceName() + "." + id.Of(v.GetTask().GetNode()).String()
 }
 
 // ListTasks returns the tasks that match the filter.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/parts"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
@@ -174,10 +175,10 @@ func TestWatchServiceSendsChangesOfTheService(t *testing.T) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindTask, Key: num(100).Bytes()}}})
 		w.MarkDown(2, 5)
 		first, second := <-s.sent, <-s.sent
-		if len(first.GetTasks()) != 1 || idOf(first.GetTasks()[0].GetTask().GetId()) != num(102) || first.GetComplete() || first.GetService() != nil {
+		if len(first.GetTasks()) != 1 || id.Of(first.GetTasks()[0].GetTask().GetId()) != num(102) || first.GetComplete() || first.GetService() != nil {
 			t.Errorf("after a new task: got %v, want only this task", first)
 		}
-		if len(second.GetGone()) != 1 || idOf(second.GetGone()[0]) != num(100) || len(second.GetTasks()) != 1 || second.GetTasks()[0].GetUnknownSince() != 5 {
+		if len(second.GetGone()) != 1 || id.Of(second.GetGone()[0]) != num(100) || len(second.GetTasks()) != 1 || second.GetTasks()[0].GetUnknownSince() != 5 {
 			t.Errorf("after a deleted task and a lost node: got %v, want both tasks in one message", second)
 		}
 		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }); err != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -120,9 +119,7 @@ func teamUsers(snap *store.Snapshot, t *modelv1.Team) (names []string) {
 func (s *Server) CreateTeam(ctx context.Context, msg *controlv1.CreateTeamRequest) (*controlv1.CreateTeamResponse, error) {
 	x := id.New()
 	change, err := s.changeTeam(ctx, msg, func(snap *store.Snapshot) (*modelv1.Team, error) {
-		switch name, has := msg.GetSpec().GetName(), snap.FeatureLevel(); {
-		case has < featurelevel.Fourth:
-			return nil, request.RefuseLevel("teams need", featurelevel.Fourth, has)
+		switch name := msg.GetSpec().GetName(); {
 		case snap.TeamByName(name) != nil:
 			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "team %s already exists", name), "change it with: ctl team update "+name)
 		case len(slices.Collect(snap.Teams())) >= maxTeams:
@@ -158,7 +155,7 @@ func checkNoRules(snap *store.Snapshot, t *modelv1.Team, advice string) error {
 		var rules []string
 		for _, r := range i.GetRules() {
 			if teams.HasGrant(r.GetGrants(), t) {
-				rules = append(rules, idOf(r.GetId()).Short())
+				rules = append(rules, id.Of(r.GetId()).Short())
 			}
 		}
 		if len(rules) > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -93,7 +94,7 @@ func (c *teamChange) checkOwned(kind, name string, run func(*teamspec.Check)) {
 
 // checkService checks each revision that a service runs, and drops a previous one that breaks a rule.
 func (c *teamChange) checkService(svc *modelv1.Service) error {
-	x, name := idOf(svc.GetId()), svc.GetSpec().GetName()
+	x, name := id.Of(svc.GetId()), svc.GetSpec().GetName()
 	if owner := c.tx.TeamOf(name); owner != nil && !bytes.Equal(owner.GetId(), c.team.GetId()) {
 		return nil
 	}
@@ -131,7 +132,7 @@ func (c *teamChange) dropForbiddenRollbacks(svc *modelv1.Service) error {
 	}
 	c.warnIf(previous != "", "service %s cannot be rolled back any more: %s", svc.GetSpec().GetName(), previous)
 	c.warnIf(release != "", "service %s cannot return to its previous release any more: %s", svc.GetSpec().GetName(), release)
-	a := newAdmission(c.tx, idOf(svc.GetId()), teamRules)
+	a := newAdmission(c.tx, id.Of(svc.GetId()), teamRules)
 	a.chooseTarget = func() error {
 		if previous != "" {
 			a.svc.Previous = 0
@@ -145,7 +146,7 @@ func (c *teamChange) dropForbiddenRollbacks(svc *modelv1.Service) error {
 }
 
 func (c *teamChange) checkRevision(svc *modelv1.Service, number uint64) {
-	kind, name, template := "service", svc.GetSpec().GetName(), c.tx.Revision(idOf(svc.GetId()), number).GetTemplate()
+	kind, name, template := "service", svc.GetSpec().GetName(), c.tx.Revision(id.Of(svc.GetId()), number).GetTemplate()
 	if svc.GetRemoving() {
 		kind = "a stopping task of service"
 	} else if number != svc.GetTarget() {
@@ -164,7 +165,7 @@ func (c *teamChange) checkHostPorts(svc *modelv1.Service) {
 		return
 	}
 	for _, number := range lookup.UsedRevisions(c.tx.Snapshot, svc) {
-		for _, p := range c.tx.Revision(idOf(svc.GetId()), number).GetTemplate().GetHostPorts() {
+		for _, p := range c.tx.Revision(id.Of(svc.GetId()), number).GetTemplate().GetHostPorts() {
 			if other := foreignPublisher(c.tx.Snapshot, name, p); other != "" {
 				c.obstacles = append(c.obstacles, fmt.Sprintf("service %s shares port %s in mode host with service %s", name, portspec.Of(p), other))
 			}

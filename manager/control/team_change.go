@@ -13,7 +13,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -85,7 +84,7 @@ func (s *Server) changeTeam(ctx context.Context, msg teamRequest, find func(*sto
 
 func (c *teamChange) write() error {
 	spec, stacks := c.team.GetSpec(), map[string]bool{}
-	if err := cmp.Or(checkAllowanceLevel(c.tx.Snapshot, spec), checkOverlap(c.tx.Snapshot, spec), checkBackupLoginOwner(c.tx.Snapshot, spec)); err != nil {
+	if err := cmp.Or(checkOverlap(c.tx.Snapshot, spec), checkBackupLoginOwner(c.tx.Snapshot, spec)); err != nil {
 		return err
 	}
 	for _, stack := range spec.GetStacks() {
@@ -95,7 +94,7 @@ func (c *teamChange) write() error {
 	if narrows {
 		c.team.CheckedIndex = c.tx.Base().Index()
 	}
-	if err := errors.Join(c.tx.PutTeam(c.team), setClaims(c.tx, store.ClaimTeamStack, idOf(c.team.GetId()), stacks)); err != nil {
+	if err := errors.Join(c.tx.PutTeam(c.team), setClaims(c.tx, store.ClaimTeamStack, id.Of(c.team.GetId()), stacks)); err != nil {
 		return err
 	}
 	if narrows {
@@ -110,16 +109,6 @@ func (c *teamChange) write() error {
 	c.warnOfStrandedObjects()
 	c.warnings = append(c.warnings, floating.PortWarnings(c.tx.Base(), c.tx.Snapshot)...)
 	return c.setDeadlines()
-}
-
-// checkAllowanceLevel refuses the allowances with which an older leader would refuse each change of the team.
-func checkAllowanceLevel(snap *store.Snapshot, spec *modelv1.TeamSpec) error {
-	for _, kind := range []teamspec.AllowKind{teamspec.AllowLabel, teamspec.AllowMiddleware} {
-		if has := snap.FeatureLevel(); has < featurelevel.Fifth && len(teamspec.Allowed(spec, kind)) > 0 {
-			return request.RefuseLevel("--allow "+string(kind)+" needs", featurelevel.Fifth, has)
-		}
-	}
-	return nil
 }
 
 // checkOverlap returns an error if two teams would own one name or host name, or one could change a shared network or middleware.
@@ -227,13 +216,13 @@ func (c *teamChange) warnOfStrandedObjects() {
 	var stranded []string
 	base, part := c.tx.Base(), teams.Part(c.tx.Snapshot, c.team)
 	for svc := range part.Services() {
-		name, target := svc.GetSpec().GetName(), part.Revision(idOf(svc.GetId()), svc.GetTarget())
+		name, target := svc.GetSpec().GetName(), part.Revision(id.Of(svc.GetId()), svc.GetTarget())
 		if !svc.GetRemoving() && !teams.HasNode(base, c.team, target) && teams.HasNode(base, base.TeamOf(name), target) {
 			stranded = append(stranded, "service "+name)
 		}
 	}
 	for v := range part.Volumes() {
-		if n := base.Node(idOf(v.GetNode())); n != nil && teams.NodeFault(c.team, n) != "" && teams.NodeFault(base.TeamOf(v.GetName()), n) == "" {
+		if n := base.Node(id.Of(v.GetNode())); n != nil && teams.NodeFault(c.team, n) != "" && teams.NodeFault(base.TeamOf(v.GetName()), n) == "" {
 			stranded = append(stranded, "volume "+v.GetName()+" on "+display.NodeName(n))
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -40,41 +40,34 @@ func (c *teamChange) release() (err error) {
 	if len(services) == 0 {
 		return nil
 	}
-	var spreading, unprotected []string
+	var spreading []string
 	for _, svc := range services {
 		c.released = append(c.released, &controlv1.TeamObject{Kind: "service", Name: svc.GetSpec().GetName()})
-		if svc.GetSpec().GetGlobal() != nil && teams.ExcludesNodes(c.tx.Snapshot, c.old, c.tx.Revision(idOf(svc.GetId()), svc.GetTarget())) {
+		if svc.GetSpec().GetGlobal() != nil && teams.ExcludesNodes(c.tx.Snapshot, c.old, c.tx.Revision(id.Of(svc.GetId()), svc.GetTarget())) {
 			spreading = append(spreading, svc.GetSpec().GetName())
 		}
-		if names := c.forbiddenNames(svc); c.tx.FeatureLevel() < featurelevel.Fifth {
-			unprotected = slices.Concat(unprotected, names.GetAliases(), names.GetHostnames())
-		} else {
-			err = errors.Join(err, c.withhold(svc, names))
-		}
+		err = errors.Join(err, c.withhold(svc, c.forbiddenNames(svc)))
 	}
 	c.warnIf(true, "without team %s, these services reach other teams in shared networks and all ports of nodes, take their published ports "+
 		"from processes of the hosts, and can run on every node, managers included; to remove them: %s", name, c.removalCommands())
 	c.warnIf(len(spreading) > 0, "these global services start on more nodes at once: %s", shortList(spreading))
-	slices.Sort(unprotected)
-	c.warnIf(len(unprotected) > 0, "below feature level %d, the services also get these names in shared networks and certificates: %s; "+
-		"to prevent that, first run: ctl swarm update --feature-level latest", featurelevel.Fifth, shortList(slices.Compact(unprotected)))
 	return err
 }
 
 // forbiddenNames reads all revisions, because tasks and rollbacks use older ones.
 func (c *teamChange) forbiddenNames(svc *modelv1.Service) *modelv1.WithheldNames {
 	var templates []*modelv1.TaskTemplate
-	for r := range c.tx.Revisions(idOf(svc.GetId())) {
+	for r := range c.tx.Revisions(id.Of(svc.GetId())) {
 		templates = append(templates, r.GetTemplate())
 	}
-	return teamspec.Withhold(c.old.GetSpec(), svc.GetSpec().GetName(), templates, func(x []byte) string { return c.tx.Network(idOf(x)).GetSpec().GetName() })
+	return teamspec.Withhold(c.old.GetSpec(), svc.GetSpec().GetName(), templates, func(x []byte) string { return c.tx.Network(id.Of(x)).GetSpec().GetName() })
 }
 
 func (c *teamChange) withhold(svc *modelv1.Service, names *modelv1.WithheldNames) error {
 	if proto.Equal(names, svc.GetWithheldNames()) {
 		return nil
 	}
-	a := newAdmission(c.tx, idOf(svc.GetId()), teamRelease)
+	a := newAdmission(c.tx, id.Of(svc.GetId()), teamRelease)
 	a.svc.WithheldNames = names
 	return a.admit()
 }

@@ -41,7 +41,7 @@ func token(snap *store.Snapshot, ref string) (*modelv1.JoinToken, error) {
 	}
 	var f lookup.Matches[*modelv1.JoinToken]
 	for t := range snap.Tokens() {
-		f.Add(t, idOf(t.GetId()), ref)
+		f.Add(t, id.Of(t.GetId()), ref)
 	}
 	return f.Single(snap, "token", ref)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -42,7 +43,7 @@ func TestCreateTokenIsIdempotentAndHidesTheHash(t *testing.T) {
 	if err != nil || !bytes.Equal(again.GetToken().GetId(), jt.GetId()) || w.snapshot().CountTokens() != 1 {
 		t.Errorf("retry: got %v, error %v; want the same token", again, err)
 	}
-	got, err := w.GetToken(t.Context(), &controlv1.GetTokenRequest{Ref: idOf(jt.GetId()).Short()})
+	got, err := w.GetToken(t.Context(), &controlv1.GetTokenRequest{Ref: id.Of(jt.GetId()).Short()})
 	if err != nil || got.GetToken().GetSecretHash() != nil {
 		t.Errorf("GetToken = %v, %v; want no hash", got, err)
 	}
@@ -76,7 +77,7 @@ func (w *world) newPendingNode(n byte) (ref string) {
 	if err != nil {
 		w.Fatal(err)
 	}
-	jt := w.snapshot().Token(idOf(made.GetToken().GetId()))
+	jt := w.snapshot().Token(id.Of(made.GetToken().GetId()))
 	used := &modelv1.JoinToken{Id: jt.GetId(), SecretHash: jt.GetSecretHash(), Role: jt.GetRole(), Uses: jt.GetUses(), ExpiresAt: jt.GetExpiresAt(),
 		Used: []*modelv1.TokenUse{{Node: num(n).Bytes(), Hostname: "new", Verdict: modelv1.TokenVerdict_TOKEN_VERDICT_PENDING}}}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: used}},
@@ -123,7 +124,7 @@ func TestRevokingATokenRejectsPendingNodes(t *testing.T) {
 	hash := sha256.Sum256([]byte{50})
 	jt := w.snapshot().TokenByHash(hash[:])
 	for n := range byte(2) { // a second revocation changes nothing
-		req := &controlv1.RevokeTokenRequest{RequestId: bytes.Repeat([]byte{90 + n}, 16), Ref: idOf(jt.GetId()).String()}
+		req := &controlv1.RevokeTokenRequest{RequestId: bytes.Repeat([]byte{90 + n}, 16), Ref: id.Of(jt.GetId()).String()}
 		if _, err := w.RevokeToken(asRoot(t), req); err != nil {
 			t.Fatal(err)
 		}

@@ -87,7 +87,7 @@ func (w *world) drawTasks(r *rapid.T, service id.ID) {
 		return
 	}
 	for n := range w.snapshot().Networks() {
-		x, used := idOf(n.GetId()), false
+		x, used := id.Of(n.GetId()), false
 		for range w.snapshot().AddressHolders(x) {
 			used = true
 		}
@@ -113,10 +113,10 @@ func givenTwice(snap *store.Snapshot) string {
 	for n := range snap.Networks() {
 		for _, text := range n.GetSubnets() {
 			for b := range networkspec.Blocks(prefixOf(text)) {
-				if other, taken := networks[b]; taken && other != idOf(n.GetId()) {
+				if other, taken := networks[b]; taken && other != id.Of(n.GetId()) {
 					return fmt.Sprintf("network %s has subnet %s in %s, and so has network %s", n.GetSpec().GetName(), text, b, snap.Network(other).GetSpec().GetName())
 				}
-				networks[b] = idOf(n.GetId())
+				networks[b] = id.Of(n.GetId())
 			}
 		}
 	}
@@ -134,7 +134,7 @@ func givenTwice(snap *store.Snapshot) string {
 		}
 	}
 	for svc := range snap.Services() {
-		for _, p := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts() {
+		for _, p := range snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts() {
 			if other, taken := services[portspec.Of(p)]; taken && !svc.GetRemoving() {
 				return fmt.Sprintf("service %s publishes port %s on the hosts of its tasks, and service %s on every node", svc.GetSpec().GetName(), portspec.Of(p), other)
 			}

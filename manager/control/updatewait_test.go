@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -38,9 +39,6 @@ func named(name string, update *modelv1.UpdateConfig) *controlv1.CreateServiceRe
 func TestUpdatesOfNewServicesMonitorTasksByDefault(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.Create(named("old", nil))
-	w.wantWaitModes("old", unspecified, unspecified)
-	w.RaiseToLevelTwo()
 	w.Create(named("new", nil))
 	w.wantWaitModes("new", waitMonitored, waitRunning)
 	w.Create(named("partly", &modelv1.UpdateConfig{Parallelism: 2}))
@@ -52,8 +50,10 @@ func TestUpdatesOfNewServicesMonitorTasksByDefault(t *testing.T) {
 func TestAnUpdateByAnOldClientKeepsTheWaitMode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.Create(named("old", nil))
-	w.RaiseToLevelTwo()
+	x := w.Create(named("old", nil))
+	old := proto.CloneOf(w.snapshot().Service(x))
+	old.Spec.Update.Wait, old.Spec.Rollback.Wait = unspecified, unspecified // as the first release has stored it
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: old}})
 	w.Create(named("new", nil))
 	change := func(ref string, wait modelv1.UpdateWait) {
 		t.Helper()
@@ -75,13 +75,10 @@ func TestAnUpdateByAnOldClientKeepsTheWaitMode(t *testing.T) {
 	w.wantWaitModes("old", waitMonitored, unspecified)
 }
 
-func TestWaitModesNeedFeatureLevelTwo(t *testing.T) {
+func TestAnUnknownWaitModeIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	_, err := w.CreateService(w.Ctx(), named("early", &modelv1.UpdateConfig{Wait: waitMonitored}))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting update.wait needs feature level 2", "--feature-level latest")
-	w.RaiseToLevelTwo()
-	_, err = w.CreateService(w.Ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
+	_, err := w.CreateService(w.Ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "update wait: want running or monitored") {
 		t.Errorf("unknown wait mode: got error %v, want InvalidArgument", err)
 	}

@@ -42,7 +42,7 @@ func user(snap *store.Snapshot, ref string) (*modelv1.User, error) {
 	}
 	var f lookup.Matches[*modelv1.User]
 	for u := range snap.Users() {
-		f.Add(u, idOf(u.GetId()), ref, u.GetName())
+		f.Add(u, id.Of(u.GetId()), ref, u.GetName())
 	}
 	return f.Single(snap, "user", ref)
 }
@@ -191,7 +191,7 @@ func profile(snap *store.Snapshot, u *modelv1.User) (ca.UserProfile, error) {
 	if err != nil {
 		return ca.UserProfile{}, err
 	}
-	return ca.UserProfile{Cluster: idOf(c.GetId()), User: idOf(u.GetId()), Name: u.GetName()}, nil
+	return ca.UserProfile{Cluster: id.Of(c.GetId()), User: id.Of(u.GetId()), Name: u.GetName()}, nil
 }
 
 // signIssued signs the recorded certificate for key and returns it.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/issue"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -287,7 +288,7 @@ func TestUsersAreListedAndRemoved(t *testing.T) {
 	if err != nil || len(list.GetUsers()) != 1 || list.GetNow() == 0 {
 		t.Fatalf("ListUsers = %v, %v; want one user", list, err)
 	}
-	one, err := w.GetUser(w.Ctx(), &controlv1.GetUserRequest{Ref: idOf(list.GetUsers()[0].GetId()).Short()})
+	one, err := w.GetUser(w.Ctx(), &controlv1.GetUserRequest{Ref: id.Of(list.GetUsers()[0].GetId()).Short()})
 	if err != nil || one.GetUser().GetName() != "alice" {
 		t.Fatalf("GetUser by id prefix = %v, %v; want alice", one, err)
 	}

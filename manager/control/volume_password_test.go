@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -23,7 +24,6 @@ func share(target, options string) *modelv1.Mount {
 // shareWorld returns a swarm with the service web, which mounts a share with a password.
 func shareWorld(t *testing.T) *world {
 	w, req := newWorld(t, 3), web()
-	w.RaiseToLevelTwo()
 	w.setCallNode(swarmtest.NodeVolumes{}.Call)
 	req.Template.Container.Mounts = []*modelv1.Mount{share("/data", "username=bee,password=hunter2,ro")}
 	w.Create(req)
@@ -35,7 +35,7 @@ func (w *world) shareOptions() string {
 	w.Helper()
 	svc := w.snapshot().ServiceByName("web")
 	var out []string
-	for _, m := range w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
+	for _, m := range w.snapshot().Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
 		out = append(out, m.GetTarget()+" "+m.GetVolumeOptions()["o"])
 	}
 	return strings.Join(out, "; ")

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/nodes"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -27,7 +28,7 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	if err != nil {
 		return err
 	}
-	x := idOf(svc.GetId())
+	x := id.Of(svc.GetId())
 	// The view of a task contains the name of its node and the time at which the contact
 	// to the node was lost, so changes of nodes matter too. Its reason can be the fault of a volume.
 	w := s.cfg.DB.Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindClusterVolume})
@@ -64,13 +65,22 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 			continue
 		}
 		changes, reset := w.Take()
+		before := snap
 		snap = s.snapshot()
-		if reset {
+		if reset || mountFaultChanged(before, snap, x) {
 			resp = fullUpdate(snap, x)
 		} else {
 			resp = incrementalUpdate(snap, x, changes)
 		}
 	}
+}
+
+// mountFaultChanged reports whether the fault of the mounts of a service differs in two states. Its record does not show that.
+func mountFaultChanged(before, after *store.Snapshot, service id.ID) bool {
+	fault := func(snap *store.Snapshot) *controlv1.MountFault {
+		return volumes.FindMisplacements(snap).Fault(snap, snap.Service(service))
+	}
+	return !proto.Equal(fault(before), fault(after))
 }
 
 // sendWatch sends resp. It splits the tasks if the caller supports parts.

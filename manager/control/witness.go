@@ -48,7 +48,7 @@ func (s *Server) changeWitness(tx *store.Tx, n *modelv1.Node, msg *controlv1.Upd
 // otherWitness returns the node other than n that is to be the witness, or nil.
 func otherWitness(snap *store.Snapshot, n *modelv1.Node) *modelv1.Node {
 	for o := range snap.Nodes() {
-		if o.GetSpec().GetWitness() && idOf(o.GetId()) != idOf(n.GetId()) {
+		if o.GetSpec().GetWitness() && id.Of(o.GetId()) != id.Of(n.GetId()) {
 			return o
 		}
 	}
@@ -57,7 +57,7 @@ func otherWitness(snap *store.Snapshot, n *modelv1.Node) *modelv1.Node {
 
 // checkNewWitness returns an error if a node cannot be the witness.
 func checkNewWitness(snap *store.Snapshot, n *modelv1.Node, ref string) error {
-	member := snap.MemberByNode(idOf(n.GetId()))
+	member := snap.MemberByNode(id.Of(n.GetId()))
 	if n.GetRole() == manager || n.GetSpec().GetRole() == manager || member != nil && !store.IsWitness(member) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is a manager, which votes already; the witness is a worker", ref),
 			"choose a worker, or demote the node first: ctl node demote "+ref)
@@ -65,19 +65,19 @@ func checkNewWitness(snap *store.Snapshot, n *modelv1.Node, ref string) error {
 	if d := n.GetDescription(); d.GetVersion() == "" && d.GetFeatureLevel() == 0 { // the client tries again
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "node %s cannot be the witness yet: it has not reported its version since it joined", ref), "try again in a moment")
 	}
-	if has := featurelevel.OfNode(n.GetDescription()); has < featurelevel.Second {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s cannot be the witness: it runs version %s, which does not support it", ref, n.GetDescription().GetVersion()),
+	if !featurelevel.HasSupportedAgent(n) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s cannot be the witness: it runs version %s, which the managers do not support", ref, n.GetDescription().GetVersion()),
 			"install the version of the managers on it")
 	}
 	if display.Membership(n) == membershipPending {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s waits for approval", ref), "ctl node accept "+ref)
 	}
-	return checkPromotion(snap.Cluster(), idOf(n.GetId()), ref)
+	return checkPromotion(snap.Cluster(), id.Of(n.GetId()), ref)
 }
 
 // checkWitnessRemoval returns an error if the managers have no quorum without the vote of the witness.
 func (s *Server) checkWitnessRemoval(n *modelv1.Node, ref string) error {
-	switch err := s.cfg.Group.CanLose(idOf(n.GetId())); {
+	switch err := s.cfg.Group.CanLose(id.Of(n.GetId())); {
 	case errdefs.IsUnavailable(err): // the client tries again
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "witness %s cannot be removed now: %v", ref, err), "try again in a moment")
 	case err != nil:
@@ -93,7 +93,7 @@ func evenManagers(snap *store.Snapshot, n *modelv1.Node, managers int) string {
 	if managers%2 != 0 || managers == 0 || otherWitness(snap, n) != nil {
 		return ""
 	}
-	worker := possibleWitnessRef(snap, idOf(n.GetId()))
+	worker := possibleWitnessRef(snap, id.Of(n.GetId()))
 	switch {
 	case managers == 2 && worker == "":
 		return twoManagers + "; add a third manager, or use only one"
@@ -109,7 +109,7 @@ func evenManagers(snap *store.Snapshot, n *modelv1.Node, managers int) string {
 // possibleWitnessRef returns a node other than except that can be the witness, or "".
 func possibleWitnessRef(snap *store.Snapshot, except id.ID) string {
 	for o := range snap.Nodes() {
-		if idOf(o.GetId()) != except && o.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && checkNewWitness(snap, o, "") == nil {
+		if id.Of(o.GetId()) != except && o.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && checkNewWitness(snap, o, "") == nil {
 			return display.NodeRef(o)
 		}
 	}

@@ -7,45 +7,28 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// upgrade raises the swarm and its nodes to feature level 2.
-func (w *world) upgrade(nodes ...byte) {
-	w.Helper()
-	w.RaiseToLevelTwo()
-	for _, n := range nodes {
-		d := w.snapshot().Node(num(n)).GetDescription()
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
-			Node: num(n).Bytes(), Description: &modelv1.NodeDescription{Hostname: d.GetHostname(), FeatureLevel: 2},
-		}}})
-	}
-}
-
 func (w *world) witness(ref string, replace bool) (*controlv1.UpdateNodeResponse, error) {
 	return w.updateNode(&controlv1.UpdateNodeRequest{Ref: ref, Witness: new(true), ReplaceWitness: replace})
 }
 
-func TestAWitnessNeedsFeatureLevelTwo(t *testing.T) {
+func TestAWitnessNeedsASupportedAgent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	w.Node(3, worker)
+	w.redescribe(3, func(d *modelv1.NodeDescription) { d.FeatureLevel = 0 })
 	_, err := w.witness("dev03", false)
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2, and the swarm is at level 1", rpc.FeatureLevelHint)
-	spec := &modelv1.ClusterSpec{Witness: modelv1.WitnessMode_WITNESS_MODE_AUTO}
-	_, err = w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2", rpc.FeatureLevelHint)
-	w.RaiseToLevelTwo()
-	_, err = w.witness("dev03", false)
 	w.WantRefusal(err, errdefs.IsUnavailable, "it has not reported its version since it joined", "try again in a moment")
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
-		Node: num(3).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev03", Version: "0.1.0", FeatureLevel: 1},
+		Node: num(3).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev03", Version: "0.3.0", FeatureLevel: featurelevel.Floor - 1},
 	}}})
 	_, err = w.witness("dev03", false)
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "it runs version 0.1.0, which does not support it", "install the version of the managers")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "it runs version 0.3.0, which the managers do not support", "install the version of the managers")
 }
 
 func TestASwarmHasOneWitness(t *testing.T) {
@@ -53,7 +36,6 @@ func TestASwarmHasOneWitness(t *testing.T) {
 	w := newWorld(t, 2)
 	w.Node(3, worker)
 	w.Node(4, worker)
-	w.upgrade(3, 4)
 	_, err := w.witness("dev02", false)
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev02 is a manager, which votes already", "ctl node demote dev02")
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", Witness: new(true), Role: manager.Enum()})
@@ -78,7 +60,6 @@ func TestADemotionEndsTheWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	w.Node(3, worker)
-	w.upgrade(3)
 	if _, err := w.witness("dev03", false); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +90,6 @@ func TestAnEvenNumberOfManagersGetsTheAdviceToAddAWitness(t *testing.T) {
 	for n := byte(2); n <= 5; n++ {
 		w.Node(n, worker)
 	}
-	w.upgrade(2, 3, 4, 5)
 	promote := func(ref string) string {
 		resp, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: ref, Role: manager.Enum()})
 		if err != nil {

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/exclusive"
 	"github.com/skep-project/skep/manager/store"
@@ -40,7 +39,8 @@ type aggregator struct {
 	leases        *leases
 	exclusive     *exclusive.Leases
 	descriptions  map[id.ID]*modelv1.NodeDescription
-	withheld      map[id.ID]withheldDescription // see storable
+	withheld      map[id.ID]withheldDescription         // see storable
+	generations   map[id.ID][]*modelv1.VolumeGeneration // see queueGenerations
 	keys          nextKeys
 	reportBatches []*reportBatch // batches of reports, oldest first; all but the last are full
 	lastCommit    time.Time      // start of the last commit
@@ -77,6 +77,7 @@ func newAggregator(cfg Config) *aggregator {
 		term:              cfg.Raft.Term(),
 		descriptions:      make(map[id.ID]*modelv1.NodeDescription),
 		withheld:          make(map[id.ID]withheldDescription),
+		generations:       make(map[id.ID][]*modelv1.VolumeGeneration),
 		relayConns:        make(map[*relayConn]struct{}),
 		bySession:         make(map[id.ID]*relayConn),
 		wake:              make(chan struct{}, 1),
@@ -104,9 +105,6 @@ func (agg *aggregator) applySettings(snap *store.Snapshot) {
 	}
 	agg.interval = interval
 	agg.addWithheld(snap)
-	if snap.FeatureLevel() >= featurelevel.Second {
-		agg.leases.enableConditions(agg.now())
-	}
 	for node := range agg.leases.nodes { // the feature level can have risen
 		agg.leases.applyHealth(snap, node, agg.now())
 	}
@@ -128,7 +126,7 @@ func (agg *aggregator) syncNodes(snap *store.Snapshot) {
 	}
 	for n := range snap.Nodes() {
 		if node, err := id.FromBytes(n.GetId()); err == nil && isAccepted(n) {
-			agg.leases.add(node, n.GetStatus())
+			agg.leases.track(node, n)
 		}
 	}
 }
@@ -189,7 +187,7 @@ func (agg *aggregator) applyChange(snap *store.Snapshot, c store.Change) {
 		return
 	}
 	if n := snap.Node(node); isAccepted(n) {
-		agg.leases.add(node, n.GetStatus())
+		agg.leases.track(node, n)
 	} else {
 		agg.removeNode(node)
 	}
@@ -287,6 +285,9 @@ func (agg *aggregator) handle(c *relayConn, req *dispatchv1.RelayRequest) error 
 			return err
 		}
 	}
+	for _, r := range req.GetRefused() {
+		agg.recordRefused(r)
+	}
 	if len(req.GetReports()) > 0 {
 		agg.queueReports(c, req)
 	}
@@ -310,7 +311,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 	if agg.leases.nodes[node] == nil {
 		// The node has just enrolled, and the watch has not delivered its record yet.
 		if n := agg.cfg.Store.Snapshot().Node(node); n != nil {
-			agg.leases.add(node, n.GetStatus())
+			agg.leases.track(node, n)
 		}
 	}
 	r := livenessReport{
@@ -338,6 +339,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		// description from another machine with the same identity, so it cannot show that
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
 		snap := agg.cfg.Store.Snapshot()
+		desc = agg.queueGenerations(snap, node, desc)
 		desc = withLastInventory(agg.storable(snap, node, desc), snap.Node(node))
 		n, ls := snap.Node(node), agg.leases.nodes[node]
 		changed := !proto.Equal(desc, n.GetDescription()) || ls.description != nil && !proto.Equal(desc, ls.description)

@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -79,24 +78,22 @@ func TestTheAggregatorRemovesDeletedNodesAfterAWatchReset(t *testing.T) {
 	}
 }
 
-func TestTheReasonOfAFailedPromotionIsStoredFromLevelFour(t *testing.T) {
+func TestTheReasonOfAFailedPromotionIsStored(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[uint32]string{featurelevel.Third: "", featurelevel.Fourth: "port closed"} {
-		r := newReplica(t)
-		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
-		agg := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
-		agg.syncNodes(r.Snapshot())
-		rc, err := agg.connect(nodeN(2))
-		if err != nil {
-			t.Fatal(err)
-		}
-		l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Boot: []byte("boot"), Session: 1, Heartbeat: 2,
-			Description: &modelv1.NodeDescription{Hostname: "w1", PromotionFault: "port closed"}}
-		if err := agg.handle(rc, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
-			t.Fatal(err)
-		}
-		if d := agg.descriptions[nodeN(1)]; d.GetHostname() != "w1" || d.GetPromotionFault() != want {
-			t.Errorf("level %d: the leader writes %v, want the reason %q", level, d, want)
-		}
+	const want = "port closed"
+	r := newReplica(t)
+	agg := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
+	agg.syncNodes(r.Snapshot())
+	rc, err := agg.connect(nodeN(2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Boot: []byte("boot"), Session: 1, Heartbeat: 2,
+		Description: &modelv1.NodeDescription{Hostname: "w1", PromotionFault: "port closed"}}
+	if err := agg.handle(rc, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
+		t.Fatal(err)
+	}
+	if d := agg.descriptions[nodeN(1)]; d.GetHostname() != "w1" || d.GetPromotionFault() != want {
+		t.Errorf("the leader writes %v, want the reason %q", d, want)
 	}
 }

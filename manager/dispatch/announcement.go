@@ -3,9 +3,7 @@ package dispatch
 import (
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -15,8 +13,7 @@ const (
 	// has committed it. Then the manager ends the stream without an acknowledgement.
 	announcementTimeout = 5 * time.Second
 	// announcementMaxAge is how long a manager keeps an announcement that no leader
-	// acknowledges. Leaders of the first release never do. After this time the node is
-	// back or lost.
+	// acknowledges. After this time the node is back or lost.
 	announcementMaxAge = restartGrace
 )
 
@@ -124,20 +121,4 @@ func (agg *aggregator) acknowledge(a committedAnnouncement) {
 		a.lease = nil
 	}
 	a.conn.queueAnnouncement(&dispatchv1.HeartbeatAck{Node: a.node.Bytes(), Session: a.session, Farewell: true, Exclusive: a.lease})
-}
-
-// recorded ends sess if its node's record in this replica shows that the announcement is
-// committed. Only leaders of the first release do not acknowledge announcements.
-func (s *sessions) recorded(sess *session, snap *store.Snapshot) {
-	if snap.FeatureLevel() >= featurelevel.Second {
-		return
-	}
-	status := snap.Node(sess.node).GetStatus()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// While the host still shuts down, the record has the announcement but the node is
-	// Ready.
-	if sess.leaving && status.GetSession() == sess.counter && status.GetFarewell() == sess.farewell && status.GetState() != modelv1.NodeState_NODE_STATE_READY {
-		s.announcementCommitted(sess.node, sess.counter, nil)
-	}
 }

@@ -117,33 +117,6 @@ func TestAnUncommittedStopAnnouncementExpires(t *testing.T) {
 	})
 }
 
-// TestAStopAnnouncementInTheNodeRecordIsAcknowledged checks a leader of the first release, which
-// commits the announcement but does not acknowledge it.
-func TestAStopAnnouncementInTheNodeRecordIsAcknowledged(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		ctx, stop := context.WithCancel(t.Context())
-		defer synctest.Wait()
-		defer stop()
-		r := newReplica(t)
-		m := startManager(ctx, t, r, 2, &fakeRaft{})
-		a := m.open(ctx, t, 1, opening(1))
-		a.until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil })
-		a.announceStop(modelv1.Farewell_FAREWELL_HOST_DOWN)
-		synctest.Wait()
-		status := &modelv1.NodeStatus{State: ready, Session: 1, Farewell: modelv1.Farewell_FAREWELL_HOST_DOWN}
-		r.do(nodeObservationOp(nodeN(1), status, nil)) // the node still stops its tasks
-		time.Sleep(time.Second)
-		if m.sessions.announcements[nodeN(1)] == nil {
-			t.Error("a stop that was only announced counts as committed")
-		}
-		status = cloneStatus(status)
-		status.State = down
-		r.do(nodeObservationOp(nodeN(1), status, nil))
-		a.until("the acknowledgement", func(m *dispatchv1.SessionResponse) bool { return m.GetFarewellCommitted() })
-	})
-}
-
 func TestANewSessionCancelsTheStopAnnouncement(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

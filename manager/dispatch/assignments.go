@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca/serviceca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -23,16 +22,14 @@ import (
 // assignedWork has the assignments that one session has sent. It keeps only the data that the
 // next message is compared with, and only while the node has the task.
 type assignedWork struct {
-	node         id.ID
-	tasks        map[id.ID]sentTask
-	objects      objects
-	templates    *templates
-	acceptsDrops bool // the agent accepts dropped objects
+	node      id.ID
+	tasks     map[id.ID]sentTask
+	objects   objects
+	templates *templates
 	// starting has the secrets and configs that tasks need to start, until they have started.
 	starting map[id.ID][]objectKey
-	// attachments are the volume attachments that the agent has, if it accepts them.
-	attachments        []*dispatchv1.AssignedAttachment
-	acceptsAttachments bool
+	// attachments are the volume attachments that the agent has.
+	attachments []*dispatchv1.AssignedAttachment
 }
 
 // sentTask is a task that the agent has received.
@@ -42,12 +39,10 @@ type sentTask struct {
 	team    *modelv1.TeamSpec // see assignedTeam
 }
 
-// newAssignedWork returns the state of a new session. agentLevel is the feature level of the
-// agent.
-func newAssignedWork(node id.ID, t *templates, agentLevel uint32) *assignedWork {
+// newAssignedWork returns the state of a new session.
+func newAssignedWork(node id.ID, t *templates) *assignedWork {
 	return &assignedWork{
 		node: node, tasks: make(map[id.ID]sentTask), starting: make(map[id.ID][]objectKey), objects: newObjects(), templates: t,
-		acceptsDrops: agentLevel >= featurelevel.Second, acceptsAttachments: agentLevel >= featurelevel.Fifth,
 	}
 }
 
@@ -59,7 +54,7 @@ func (w *assignedWork) complete(snap *store.Snapshot) *dispatchv1.Assignments {
 	a := &dispatchv1.Assignments{
 		History: snap.Cluster().GetHistory(), Index: snap.Index(), Complete: true,
 		// A session starts after a barrier, so a leader has confirmed this history.
-		Confirmed: true,
+		Confirmed: true, Volumes: knownGenerations(snap, w.node),
 	}
 	for t := range snap.TasksByNode(w.node) {
 		w.put(snap, a, t)
@@ -141,7 +136,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 		sent.objects = []objectKey{template}
 		w.objects.refer(template)
 	}
-	if !known && w.acceptsDrops && canStart(t) {
+	if !known && canStart(t) {
 		w.referToFiles(t, rev)
 	}
 	w.tasks[t.ID] = sentTask{desired, sent.objects, team}
@@ -158,7 +153,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 func assignedVolumes(snap *store.Snapshot, t *store.Task) (out []*dispatchv1.AssignedVolume) {
 	for _, x := range t.Volumes {
 		if v := snap.Volume(x); v != nil {
-			out = append(out, &dispatchv1.AssignedVolume{Id: v.GetId(), Name: v.GetName(), Used: v.GetUsed()})
+			out = append(out, assignedVolume(v))
 		}
 	}
 	return out
@@ -216,9 +211,7 @@ func (w *assignedWork) attach(snap *store.Snapshot, a *dispatchv1.Assignments) {
 		a.Templates = append(a.Templates, w.templates.get(k, withSourceLabels(snap, snap.Service(k.id)), snap.Revision(k.id, k.number), w.objects.sent[k].auth))
 	}
 	for _, k := range w.objects.takeIdle() {
-		if w.acceptsDrops {
-			a.DropObjects = append(a.DropObjects, k.ref())
-		}
+		a.DropObjects = append(a.DropObjects, k.ref())
 	}
 }
 
@@ -256,7 +249,6 @@ type sessionWriter struct {
 	heldManagers   uint64
 	heldHistory    []byte
 	spares         *dispatchv1.SpareImages // the list that the agent has
-	acceptsSpares  bool
 }
 
 // compose returns the next message, or nil if there is nothing to send. Most messages

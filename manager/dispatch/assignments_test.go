@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -205,7 +204,7 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 	}}})
 	sent := func() map[byte]bool {
 		only := map[byte]bool{}
-		for _, a := range newAssignedWork(nodeN(1), &templates{}, featurelevel.Second).complete(r.Snapshot()).GetPut() {
+		for _, a := range newAssignedWork(nodeN(1), &templates{}).complete(r.Snapshot()).GetPut() {
 			only[byte(a.GetSlot())] = a.GetOnlyContinue()
 		}
 		return only
@@ -214,7 +213,7 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 		t.Errorf("before the restore, the tasks that only continue are %v, want %v", got, want)
 	}
 	c := proto.CloneOf(r.Snapshot().Cluster())
-	c.History, c.FeatureLevel = []byte("restored"), featurelevel.Second
+	c.History = []byte("restored")
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	create(12)
 	if got, want := sent(), map[byte]bool{10: true, 11: false, 12: false, 13: true}; !maps.Equal(got, want) {

@@ -54,7 +54,7 @@ func BenchmarkDiff(b *testing.B) {
 			cache := &templates{}
 			b.ReportAllocs()
 			for b.Loop() {
-				a := newAssignedWork(node, cache, 2).diff(snap, changes)
+				a := newAssignedWork(node, cache).diff(snap, changes)
 				if len(a.GetPut()) != assigned {
 					b.Fatalf("%d tasks in the assignments, want %d", len(a.GetPut()), assigned)
 				}

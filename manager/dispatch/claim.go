@@ -5,7 +5,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -28,9 +27,6 @@ func (s *Server) awaitIdentity(ctx context.Context, sess *session) *dispatchv1.S
 	status := func() *modelv1.NodeStatus { return s.cfg.Store.Snapshot().Node(sess.node).GetStatus() }
 	if !isClaim(status(), sess.boot) {
 		return nil
-	}
-	if now := status(); len(now.GetTwinBoot()) > 0 && now.GetState() == modelv1.NodeState_NODE_STATE_READY && s.leaderAcceptsEveryClaim() {
-		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: now.GetMessage()}
 	}
 	w := s.cfg.Store.Watch(store.Key{Kind: store.KindNode, ID: sess.node})
 	defer w.Close()
@@ -59,14 +55,6 @@ func (s *Server) awaitIdentity(ctx context.Context, sess *session) *dispatchv1.S
 
 // otherBootMessage is the reason why a session ends or does not begin, if its machine is not known as a clone.
 const otherBootMessage = "a machine with another boot id has the identity of this node until its lease ends"
-
-// leaderAcceptsEveryClaim reports whether the leader runs a version that gives the identity to the machine that has
-// connected last.
-func (s *Server) leaderAcceptsEveryClaim() bool {
-	self, leader, _ := s.cfg.Raft.Leader()
-	m := s.cfg.Store.Snapshot().MemberByNode(leader)
-	return !self && m != nil && featurelevel.OfMember(m) < featurelevel.Sixth
-}
 
 // endIfDisplaced ends s if another machine has got the identity of its node.
 func (s *session) endIfDisplaced(snap *store.Snapshot) {

@@ -49,9 +49,6 @@ func (w *assignedWork) concernsAttachments(snap *store.Snapshot, c store.Change)
 
 // putAttachments adds the volume attachments of the node, if they differ from those that were sent.
 func (w *assignedWork) putAttachments(snap *store.Snapshot, a *dispatchv1.Assignments) {
-	if !w.acceptsAttachments {
-		return
-	}
 	all := &dispatchv1.AssignedAttachments{}
 	for v := range snap.ClusterVolumesByNode(w.node) {
 		all.Attachments = append(all.Attachments, assignedAttachment(snap, v, volumespec.AttachmentTo(v, w.node[:])))

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -22,8 +21,7 @@ import (
 func (r *replica) attachVolume(node byte, state modelv1.VolumeAttachmentState) {
 	if r.Snapshot().File(nodeN(61)) == nil {
 		secret := &modelv1.File{Id: nodeN(61).Bytes(), Kind: modelv1.FileKind_FILE_KIND_SECRET, Data: []byte("s3cret")}
-		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}},
-			&logv1.Operation{Op: &logv1.Operation_PutFile{PutFile: secret}})
+		r.do(&logv1.Operation{Op: &logv1.Operation_PutFile{PutFile: secret}})
 	}
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutClusterVolume{PutClusterVolume: &modelv1.ClusterVolume{
 		Id:          nodeN(60).Bytes(),
@@ -36,7 +34,6 @@ func TestANodeGetsTheSecretsOfAVolumeOnlyWhileItIsAttached(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
 		open := opening(1)
-		open.Open.Hello.FeatureLevel = featurelevel.Fifth
 		a := follower.open(ctx, t, 1, open)
 		next := func() []*dispatchv1.AssignedAttachment {
 			m := a.until("attachments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments().GetVolumeAttachments() != nil })
@@ -58,7 +55,7 @@ func TestANodeGetsTheSecretsOfAVolumeOnlyWhileItIsAttached(t *testing.T) {
 	})
 }
 
-func TestACompleteSetHasTheClusterVolumesOfTasksAndForNewAgentsTheAttachments(t *testing.T) {
+func TestACompleteSetHasTheClusterVolumesOfTasksAndTheAttachments(t *testing.T) {
 	t.Parallel()
 	r := newReplica(t)
 	r.service()
@@ -66,13 +63,11 @@ func TestACompleteSetHasTheClusterVolumesOfTasksAndForNewAgentsTheAttachments(t 
 	r.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 		Id: nodeN(10).Bytes(), Service: nodeN(50).Bytes(), Revision: 1, Node: nodeN(1).Bytes(), ClusterVolumes: [][]byte{nodeN(60).Bytes()},
 	}}})
-	for level, want := range map[uint32]int{featurelevel.Fourth: 0, featurelevel.Fifth: 1} {
-		w := newAssignedWork(nodeN(1), &templates{}, level)
-		for range 2 {
-			got := w.complete(r.Snapshot())
-			if len(got.GetVolumeAttachments().GetAttachments()) != want || !bytes.Equal(got.GetPut()[0].GetClusterVolumes()["data"], nodeN(60).Bytes()) {
-				t.Errorf("level %d: got %v, want %d attachments and the volume of the task", level, got, want)
-			}
+	w := newAssignedWork(nodeN(1), &templates{})
+	for range 2 {
+		got := w.complete(r.Snapshot())
+		if len(got.GetVolumeAttachments().GetAttachments()) != 1 || !bytes.Equal(got.GetPut()[0].GetClusterVolumes()["data"], nodeN(60).Bytes()) {
+			t.Errorf("got %v, want the attachment and the volume of the task", got)
 		}
 	}
 }
@@ -122,9 +117,5 @@ func TestReportsOfPluginsAndClusterVolumesAreBounded(t *testing.T) {
 	}
 	if v := got.GetClusterVolumes(); len(v) != volumespec.MaxNodeAttachments || !v[0].GetMounted() || proto.Size(got) > unitBytes {
 		t.Errorf("%d volumes in %d bytes, want %d mounted ones that fit into a unit", len(v), proto.Size(got), volumespec.MaxNodeAttachments)
-	}
-	r := newReplica(t)
-	if old := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}}).storable(r.Snapshot(), nodeN(1), got); proto.Size(old) != 0 {
-		t.Errorf("below level 5, %d bytes are stored, want none", proto.Size(old))
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -23,17 +22,6 @@ func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) 
 	}
 	b := agg.reportBatches[len(agg.reportBatches)-1]
 	for _, r := range req.GetReports() {
-		for _, task := range r.GetReports() {
-			if task.GetStatus().GetRegistryUnreachable() && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Fifth {
-				task.Status.RegistryUnreachable = false // older managers do not know the field
-			}
-			if task.GetStatus().GetProbeAnswer() != 0 && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Sixth {
-				task.Status.ProbeAnswer = modelv1.ProbeAnswer_PROBE_ANSWER_UNSPECIFIED // the same
-			}
-			if task.GetStatus().GetReadiness() != nil && agg.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Sixth {
-				task.Status.Readiness = nil // the same
-			}
-		}
 		b.add(r)
 		b.urgent = b.urgent || preparesSuccessor(agg.cfg.Store.Snapshot(), r)
 	}
@@ -140,7 +128,8 @@ func splitUnits(ops []*logv1.Operation) (units []*logv1.Unit) {
 // nodeStatusOps returns the changed node statuses and descriptions, and the pending events. The
 // caller holds agg.mu.
 func (agg *aggregator) nodeStatusOps() []*logv1.Operation {
-	var ops []*logv1.Operation
+	ops := agg.leases.events
+	agg.leases.events = nil
 	for _, c := range agg.leases.takeChanges() {
 		desc := agg.descriptions[c.node]
 		delete(agg.descriptions, c.node)
@@ -152,6 +141,7 @@ func (agg *aggregator) nodeStatusOps() []*logv1.Operation {
 		}
 		delete(agg.descriptions, node)
 	}
+	ops = append(ops, agg.generationOps()...)
 	for _, e := range agg.events {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Event{Event: e}})
 	}

@@ -21,32 +21,12 @@ type conditionChange struct {
 	since    time.Time              // the log time of that tick
 }
 
-// enableConditions starts to store conditions, because the feature level allows it.
-func (l *leases) enableConditions(now time.Time) {
-	if l.conditionsEnabled {
-		return
-	}
-	l.conditionsEnabled = true
-	for _, ls := range l.nodes {
-		l.compareConditions(ls, now)
-	}
-}
-
-// report applies the complete list of a node's conditions.
-func (l *leases) report(ls *lease, reported []*modelv1.NodeCondition, now time.Time) {
-	ls.reported = reported
-	if l.conditionsEnabled {
-		l.compareConditions(ls, now)
-	}
-}
-
-// compareConditions records since when each reported condition differs from the status.
-// The message of a condition that is not stored yet may change without a new start of the
-// wait.
-func (l *leases) compareConditions(ls *lease, now time.Time) {
+// report applies the complete list of a node's conditions. It records since when each one differs from the status.
+// The message of a condition that is not stored yet may change without a new start of the wait.
+func (l *leases) report(ls *lease, all []*modelv1.NodeCondition, now time.Time) {
 	for number := range modelv1.NodeConditionType_name {
 		kind := modelv1.NodeConditionType(number)
-		reported, stored := conditionOf(ls.reported, kind), conditionOf(ls.status.GetConditions(), kind)
+		reported, stored := conditionOf(all, kind), conditionOf(ls.status.GetConditions(), kind)
 		if (reported == nil) == (stored == nil) && reported.GetMessage() == stored.GetMessage() {
 			delete(ls.changes, kind)
 			continue
@@ -149,6 +129,7 @@ func (s *session) allConditions() *dispatchv1.NodeConditions {
 	}
 	return &dispatchv1.NodeConditions{
 		Conditions: all, UnresponsiveTasks: s.conditions.GetUnresponsiveTasks(), Peers: s.conditions.GetPeers(), LogDiskFault: s.conditions.GetLogDiskFault(),
+		MisplacedData: s.conditions.GetMisplacedData(), Deletions: s.conditions.GetDeletions(),
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -29,7 +28,6 @@ func conditions(kinds ...modelv1.NodeConditionType) []*modelv1.NodeCondition {
 // leaseWithConditions returns the leases of one node, with stored conditions.
 func leaseWithConditions() (*leases, *lease) {
 	l := leasesOf(1)
-	l.enableConditions(epoch)
 	l.handle(heartbeatOf(1, 1), epoch)
 	l.takeChanges()
 	return l, l.nodes[nodeN(1)]
@@ -70,7 +68,6 @@ func TestAConditionIsStoredOnceItHasLasted(t *testing.T) {
 		t.Errorf("status %v after the node was lost, want both conditions", ls.status)
 	}
 	next := newLeases(10*time.Second, true)
-	next.enableConditions(epoch)
 	next.add(nodeN(1), ls.status)
 	next.handle(heartbeatOf(1, 2), epoch)
 	ls = next.nodes[nodeN(1)]
@@ -118,21 +115,6 @@ func TestAChangingMessageDelaysNoCondition(t *testing.T) {
 	}
 	if l.runFor(11 * time.Second); ls.status.GetConditions()[0].GetMessage() != strings.Repeat("x", 29) {
 		t.Errorf("conditions %v, want the message that lasted", ls.status.GetConditions())
-	}
-}
-
-func TestConditionsAreStoredFromTheSecondFeatureLevelOn(t *testing.T) {
-	t.Parallel()
-	l := leasesOf(1)
-	l.handle(heartbeatOf(1, 1), epoch)
-	l.takeChanges()
-	l.report(l.nodes[nodeN(1)], conditions(noRuntime), epoch)
-	if written := l.runFor(time.Minute); written != 0 {
-		t.Fatalf("%d statuses were written in a cluster of level 1, want none", written)
-	}
-	l.enableConditions(epoch)
-	if written := l.runFor(11 * time.Second); written != 1 {
-		t.Errorf("%d statuses were written after the level was raised, want 1", written)
 	}
 }
 
@@ -191,7 +173,6 @@ func TestANodeThatOnlyOpensSessionsIsLost(t *testing.T) {
 func TestANodesConditionsReachItsRecord(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 2}}})
 		first := opening(1)
 		first.Conditions = &dispatchv1.NodeConditions{Conditions: []*modelv1.NodeCondition{
 			{Type: noRuntime, Message: "containerd\x1b does not answer" + strings.Repeat("!", 2*maxReason)}, {Type: behind}, {Type: 99}, {}, {Type: unwritable}, {Type: noRuntime},
@@ -203,7 +184,7 @@ func TestANodesConditionsReachItsRecord(t *testing.T) {
 			for range d / (2 * time.Second) {
 				time.Sleep(2 * time.Second)
 				beat++
-				if err := a.Send(&dispatchv1.SessionRequest{Heartbeat: beat}); err != nil {
+				if err := a.Send(&dispatchv1.SessionRequest{Heartbeat: beat, Applied: r.Snapshot().Index()}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -224,49 +205,44 @@ func TestANodesConditionsReachItsRecord(t *testing.T) {
 }
 
 // TestAnAgentThatAppliesNothingIsShownAsBehind checks that the condition lasts until the
-// agent has applied its assignments. Agents of the first release do not report what they
-// have applied.
+// agent has applied its assignments.
 func TestAnAgentThatAppliesNothingIsShownAsBehind(t *testing.T) {
 	t.Parallel()
-	for _, level := range []uint32{1, 2} {
-		inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-			r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 2}}})
-			r.service()
-			first := opening(1)
-			first.Open.Hello.FeatureLevel = level
-			a := follower.open(ctx, t, 1, first)
-			index := a.until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil }).GetAssignments().GetIndex()
-			beat := uint64(1)
-			beats := func(applied uint64) int {
-				t.Helper()
-				for range 10 {
-					time.Sleep(2 * time.Second)
-					beat++
-					if err := a.Send(&dispatchv1.SessionRequest{Heartbeat: beat, Applied: applied}); err != nil {
-						t.Fatal(err)
-					}
-					applied = 0
+	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
+		r.service()
+		first := opening(1)
+		a := follower.open(ctx, t, 1, first)
+		index := a.until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil }).GetAssignments().GetIndex()
+		beat := uint64(1)
+		beats := func(applied uint64) int {
+			t.Helper()
+			for range 10 {
+				time.Sleep(2 * time.Second)
+				beat++
+				if err := a.Send(&dispatchv1.SessionRequest{Heartbeat: beat, Applied: applied}); err != nil {
+					t.Fatal(err)
 				}
-				synctest.Wait()
-				s := r.Snapshot().Node(nodeN(1)).GetStatus()
-				if s.GetState() != ready {
-					t.Errorf("the node is %v, want READY", s.GetState())
-				}
-				return len(s.GetConditions())
+				applied = 0
 			}
-			want := int(level) - 1
-			if got := beats(0); got != want {
-				t.Errorf("level %d: %d conditions of an agent that applies nothing, want %d", level, got, want)
+			synctest.Wait()
+			s := r.Snapshot().Node(nodeN(1)).GetStatus()
+			if s.GetState() != ready {
+				t.Errorf("the node is %v, want READY", s.GetState())
 			}
-			if got := beats(index); got != 0 {
-				t.Errorf("level %d: %d conditions after it has applied all", level, got)
-			}
-			r.task(10, 1)
-			if got := beats(0); got != want {
-				t.Errorf("level %d: %d conditions when it does not apply a new task, want %d", level, got, want)
-			}
-		})
-	}
+			return len(s.GetConditions())
+		}
+		const want = 1
+		if got := beats(0); got != want {
+			t.Errorf("%d conditions of an agent that applies nothing, want %d", got, want)
+		}
+		if got := beats(index); got != 0 {
+			t.Errorf("%d conditions after it has applied all", got)
+		}
+		r.task(10, 1)
+		if got := beats(0); got != want {
+			t.Errorf("%d conditions when it does not apply a new task, want %d", got, want)
+		}
+	})
 }
 
 // TestAnAgentIsBehindIfItAppliesNothing checks that an agent is not behind if it applies

@@ -83,7 +83,7 @@ func (l *lease) doubtsDataPath() bool {
 	return len(report.GetSilent()) > 0 || report.GetFault() != "" || l.status.GetDataPathFault() != nil || l.dataPath.pendingTicks > 0
 }
 
-// dataPathVerdicts returns the verdict on each member. Below feature level 6, there are no members.
+// dataPathVerdicts returns the verdict on each member.
 func (l *leases) dataPathVerdicts(snap *store.Snapshot, now time.Time) map[id.ID]*modelv1.DataPathFault {
 	members := slices.DeleteFunc(datapath.Members(snap), func(m datapath.Member) bool { return l.nodes[m.ID] == nil })
 	for i, m := range members {

@@ -22,12 +22,11 @@ type dataPathLeader struct {
 	writes  int
 }
 
-func newDataPathLeader(t *testing.T, level uint32) *dataPathLeader {
+func newDataPathLeader(t *testing.T) *dataPathLeader {
 	l := &dataPathLeader{Cluster: clustertest.New(t.Fatalf, 3, 0, 0), now: time.Unix(1000, 0)}
-	l.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
 	for n := 1; n <= 3; n++ {
 		l.observe(&logv1.NodeObservation{Node: clustertest.ID(n).Bytes(), Description: &modelv1.NodeDescription{
-			Address: fmt.Sprint("10.9.0.", n), WireguardKey: []byte{byte(n)}, FeatureLevel: featurelevel.Sixth,
+			Address: fmt.Sprint("10.9.0.", n), WireguardKey: []byte{byte(n)}, FeatureLevel: featurelevel.Floor,
 		}})
 	}
 	l.elect()
@@ -84,7 +83,7 @@ func (l *dataPathLeader) findThird() {
 
 func TestAnUnreachableNodeCostsThreeWritesAndSurvivesAnElection(t *testing.T) {
 	t.Parallel()
-	l := newDataPathLeader(t, featurelevel.Sixth)
+	l := newDataPathLeader(t)
 	l.loseThird()
 	if l.run(7 * time.Second); !l.fault(3).GetUnreachable() || l.fault(3).GetStuck() {
 		t.Fatalf("after 7 s: got %v, want an unreachable node that keeps its tasks", l.fault(3))
@@ -102,18 +101,9 @@ func TestAnUnreachableNodeCostsThreeWritesAndSurvivesAnElection(t *testing.T) {
 	}
 }
 
-func TestNoFaultOfTheDataPathIsStoredBelowLevelSix(t *testing.T) {
-	t.Parallel()
-	l := newDataPathLeader(t, featurelevel.Fifth)
-	l.loseThird()
-	if l.run(time.Minute); l.writes != 0 {
-		t.Errorf("got %v after %d writes, want none", l.fault(3), l.writes)
-	}
-}
-
 func TestAHostThatDiesAndReturnsHasNoFaultOfTheDataPath(t *testing.T) {
 	t.Parallel()
-	l := newDataPathLeader(t, featurelevel.Sixth)
+	l := newDataPathLeader(t)
 	l.OnPublish = func() {
 		for n := 1; n <= 3; n++ {
 			if l.fault(n) != nil {

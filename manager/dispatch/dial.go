@@ -3,7 +3,6 @@ package dispatch
 import (
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -55,9 +54,6 @@ func (agg *aggregator) forwardDial(r *dispatchv1.DialRequest) error {
 	agg.mu.Unlock()
 	if c == nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "it has no session with a manager")
-	}
-	if m := agg.cfg.Store.Snapshot().MemberByNode(c.manager); m != nil && featurelevel.OfMember(m) < featurelevel.Second {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "manager %s, which has the session of the node, runs an older version", c.manager), "upgrade all managers first")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,8 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestARequestForAStreamReachesTheNodeThroughTheManagerWithItsSession(t *testing.T) {
@@ -41,18 +39,6 @@ func TestARequestForAStreamReachesTheNodeThroughTheManagerWithItsSession(t *test
 		synctest.Wait()
 		if err := leader.ForwardDial(req); !errdefs.IsUnavailable(err) || follower.SendDial(req) {
 			t.Errorf("request after the end of the session: %v, want Unavailable", err)
-		}
-	})
-}
-
-func TestAnOlderManagerCannotPassOnARequestForAStream(t *testing.T) {
-	t.Parallel()
-	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, follower *manager) {
-		r.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 3, Node: nodeN(3).Bytes(), Address: "dev03:2377"}}})
-		a := follower.open(ctx, t, 1, opening(1))
-		a.until("a confirmed heartbeat", func(m *dispatchv1.SessionResponse) bool { return m.GetHeartbeat() == 1 })
-		if err := leader.ForwardDial(&dispatchv1.DialRequest{Node: nodeN(1).Bytes()}); !errdefs.IsNotImplemented(err) {
-			t.Errorf("request through a manager of feature level 1: %v, want NotImplemented", err)
 		}
 	})
 }

@@ -51,6 +51,8 @@ type Config struct {
 	SpareImages func(*store.Snapshot) map[id.ID]*dispatchv1.SpareImages
 	// Hello returns the first message of this manager on every stream.
 	Hello func() *rpcv1.Hello
+	// Admit returns an error if an agent with this hello may not have a session in the current state. May be nil.
+	Admit func(*store.Snapshot, *rpcv1.Hello) error
 	// Self is the id of this manager's node.
 	Self id.ID
 	Log  *slog.Logger

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
@@ -42,7 +43,7 @@ func newReplica(t *testing.T) *replica { return newReplicaOf(t, false) }
 func newReplicaOf(t *testing.T, fips bool) *replica {
 	r := &replica{t: t, Store: store.New(), lock: make(chan struct{}, 1)}
 	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: nodeN(100).Bytes(), History: nodeN(101).Bytes(), Spec: &modelv1.ClusterSpec{}, Fips: fips,
+		Id: nodeN(100).Bytes(), History: nodeN(101).Bytes(), Spec: &modelv1.ClusterSpec{}, Fips: fips, FeatureLevel: featurelevel.Floor,
 	}}}}
 	for n := byte(1); n <= 3; n++ {
 		// All nodes but the first are Down, so that the mass failure guard does not act.
@@ -227,7 +228,7 @@ func (a *agent) until(what string, ok func(*dispatchv1.SessionResponse) bool) *d
 
 func opening(session uint64) *dispatchv1.SessionRequest {
 	return &dispatchv1.SessionRequest{
-		Open:      &dispatchv1.Open{Hello: &rpcv1.Hello{Boot: []byte("boot")}, Session: session},
+		Open:      &dispatchv1.Open{Hello: &rpcv1.Hello{Boot: []byte("boot"), FeatureLevel: featurelevel.Floor}, Session: session},
 		Heartbeat: 1, Description: &modelv1.NodeDescription{Hostname: "dev01"},
 	}
 }

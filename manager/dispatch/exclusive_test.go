@@ -18,7 +18,6 @@ import (
 
 // exclusiveService adds an exclusive service in place of that of [replica.service].
 func (r *replica) exclusiveService() {
-	r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{
 		Id: nodeN(50).Bytes(), Spec: &modelv1.ServiceSpec{Name: "database", Exclusive: true}, Current: 1, Target: 1, LastRevision: 1,
 	}}}, &logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{
@@ -178,7 +177,7 @@ func TestTheLeaderEndsFormerLeases(t *testing.T) {
 	inBubble(t, func(_ context.Context, t *testing.T, r *replica, _, _ *manager) {
 		c := r.Snapshot().Cluster()
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-			Id: c.GetId(), History: []byte("restored"), Spec: &modelv1.ClusterSpec{}, FeatureLevel: 2}}})
+			Id: c.GetId(), History: []byte("restored"), Spec: &modelv1.ClusterSpec{}, FeatureLevel: featurelevel.Floor}}})
 		waits := func() bool { synctest.Wait(); return r.Snapshot().Cluster().GetFormerLeases() }
 		if !waits() {
 			t.Fatal("a restored cluster does not wait for former leases")

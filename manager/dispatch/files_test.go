@@ -60,18 +60,14 @@ func TestASecretIsSentOnlyToNodesWithATaskThatStarts(t *testing.T) {
 		r.secret('k', "key")
 		r.secret('o', "other")
 		r.revisionWith(2, 'k')
-		open := func(m *manager, node byte, session uint64, level uint32) *agent {
-			first := opening(session)
-			first.Open.Hello.FeatureLevel = level
-			return m.open(ctx, t, node, first)
-		}
+		open := func(m *manager, node byte, session uint64) *agent { return m.open(ctx, t, node, opening(session)) }
 		want := func(what string, a *dispatchv1.Assignments, want string) {
 			t.Helper()
 			if got := changedFiles(a); got != want {
 				t.Errorf("%s: got the secrets %q, want %q", what, got, want)
 			}
 		}
-		a, other := open(leader, 1, 1, 2), open(follower, 3, 1, 2)
+		a, other := open(leader, 1, 1), open(follower, 3, 1)
 		want("a node without a task", a.nextAssignments(), "")
 		want("another node without a task", other.nextAssignments(), "")
 		r.taskOf(10, 2)
@@ -90,11 +86,10 @@ func TestASecretIsSentOnlyToNodesWithATaskThatStarts(t *testing.T) {
 		want("its end", a.nextAssignments(), "-k")
 		a.drop()
 		time.Sleep(time.Second)
-		want("a new session while all tasks run", open(follower, 1, 2, 2).nextAssignments(), "")
+		want("a new session while all tasks run", open(follower, 1, 2).nextAssignments(), "")
 		r.taskOf(13, 2)
 		time.Sleep(time.Second)
-		want("a new session with a task that starts", open(leader, 1, 3, 2).nextAssignments(), "+key")
-		want("an agent that does not know secrets", open(leader, 1, 4, 1).nextAssignments(), "")
+		want("a new session with a task that starts", open(leader, 1, 3).nextAssignments(), "+key")
 	})
 }
 

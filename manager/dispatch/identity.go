@@ -36,9 +36,6 @@ type claimant struct {
 	firstClaim int
 	// isClone is true if the machine and the holder have run at the same time.
 	isClone bool
-	// description and conditions are the last ones of the machine. An older manager sends them only once for each session.
-	description *modelv1.NodeDescription
-	conditions  *dispatchv1.NodeConditions
 }
 
 func (l *lease) claimant(boot []byte) *claimant {
@@ -60,11 +57,7 @@ func (agg *aggregator) describeClaim(node id.ID, l *dispatchv1.Liveness, r *live
 	if ls == nil || !isClaim(ls.status, r.boot) {
 		return
 	}
-	if c := ls.claimant(r.boot); c != nil {
-		c.description, c.conditions = cmp.Or(l.GetDescription(), c.description), cmp.Or(l.GetConditions(), c.conditions)
-		l.Description, l.Conditions = c.description, c.conditions
-	}
-	r.description, r.conditions = l.GetDescription(), l.GetConditions()
+	r.description = l.GetDescription()
 	snap := agg.cfg.Store.Snapshot()
 	holder := cmp.Or(ls.description, snap.Node(node).GetDescription())
 	r.otherAddress = hostsDiffer(r.description.GetAddress(), holder.GetAddress()) ||
@@ -123,7 +116,7 @@ func (l *leases) refuseClaim(ls *lease, r livenessReport) {
 	}
 	c := ls.claimant(r.boot)
 	if c == nil {
-		c = &claimant{boot: r.boot, firstClaim: l.tickCount, description: r.description, conditions: r.conditions}
+		c = &claimant{boot: r.boot, firstClaim: l.tickCount}
 		ls.claimants = append(ls.claimants[max(0, len(ls.claimants)+1-maxClaimants):], c)
 	}
 	c.isClone = c.isClone || ls.lastHeartbeat >= c.firstClaim+l.leaseTicks/2

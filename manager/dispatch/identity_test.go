@@ -9,7 +9,6 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -213,7 +212,6 @@ func TestACloneThatIsGoneIsForgotten(t *testing.T) {
 	}
 }
 
-// TestTheRecordDescribesTheMachineThatHasTheIdentity uses an older manager, which sends a description only once.
 func TestTheRecordDescribesTheMachineThatHasTheIdentity(t *testing.T) {
 	t.Parallel()
 	r := newReplica(t)
@@ -224,10 +222,8 @@ func TestTheRecordDescribesTheMachineThatHasTheIdentity(t *testing.T) {
 	}
 	send := func(machine string, heartbeat uint64) string {
 		t.Helper()
-		l := &dispatchv1.Liveness{Node: nodeN(2).Bytes(), Boot: []byte(machine), Session: 1, Heartbeat: heartbeat}
-		if heartbeat == 1 {
-			l.Description = &modelv1.NodeDescription{Address: machine}
-		}
+		l := &dispatchv1.Liveness{Node: nodeN(2).Bytes(), Boot: []byte(machine), Session: 1, Heartbeat: heartbeat,
+			Description: &modelv1.NodeDescription{Address: machine}}
 		if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 			t.Fatal(err)
 		}
@@ -292,19 +288,4 @@ func TestASessionEndsWhenAnotherMachineGetsTheIdentity(t *testing.T) {
 		leader.open(ctx, t, 1, req).until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil })
 		silent.until("the end", func(m *dispatchv1.SessionResponse) bool { return m.GetEnd().GetMessage() == otherBootMessage })
 	})
-}
-
-// TestAnOlderLeaderGetsNoClaimOfAClone matters because that leader would let the two machines take turns.
-func TestAnOlderLeaderGetsNoClaimOfAClone(t *testing.T) {
-	t.Parallel()
-	r := newReplica(t)
-	r.do(
-		nodeObservationOp(nodeN(2), &modelv1.NodeStatus{State: ready, Boot: []byte("boot"), TwinBoot: []byte("clone")}, nil),
-		&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 1, Node: nodeN(1).Bytes(), FeatureLevel: 5}}},
-	)
-	s := New(Config{Store: r.Store, Raft: &fakeRaft{leader: nodeN(1)}})
-	end := s.awaitIdentity(t.Context(), &session{node: nodeN(2), boot: []byte("clone")})
-	if end.GetReason() != dispatchv1.SessionEnd_REASON_REPLACED || len(s.sessions.wake) > 0 {
-		t.Errorf("end %v, a claim was queued: %v; want REPLACED without a claim", end, len(s.sessions.wake) > 0)
-	}
 }

@@ -3,9 +3,7 @@ package dispatch
 import (
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -14,7 +12,6 @@ func TestKeptPortsThatReturnDuringACommitAreStored(t *testing.T) {
 	t.Parallel()
 	for _, committing := range []bool{false, true} {
 		r := newReplica(t)
-		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
 		c, err := agg.connect(nodeN(1))
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,7 +47,6 @@ type livenessReport struct {
 
 	// The following fields are set only for a claim, see identity.go.
 	description *modelv1.NodeDescription
-	conditions  *dispatchv1.NodeConditions
 	// otherAddress means that the machine advertises another address than the holder, or connects from another one.
 	otherAddress bool
 	// exclusiveMayRun means that the holder may still have a lease for a task of an exclusive service.
@@ -78,6 +78,8 @@ type lease struct {
 	state  modelv1.NodeState   // the state in status
 	// description is the newest one that this leader has queued. A commit can still be writing it.
 	description *modelv1.NodeDescription
+	// generations are the newest ones that this leader has queued.
+	generations []*modelv1.VolumeGeneration
 	// live is true while the newest session is open.
 	live bool
 	// lastHeartbeat is the tick of the newest message. allowedTicks is the number of ticks for which
@@ -101,6 +103,8 @@ type lease struct {
 	endedSession uint64
 	// extended is true if the mass failure guard has already extended this lease.
 	extended bool
+	// unsupported is true if the node has last reported an agent below the floor, see awaitUpgrade.
+	unsupported bool
 	// applied is the last value of livenessReport.applied.
 	applied uint64
 	// openedSince is the tick at which a session was first opened since the last heartbeat, or
@@ -108,9 +112,7 @@ type lease struct {
 	openedSince int
 	// health is the last message of the node about its faults; nil if this leader has got none.
 	health *dispatchv1.NodeConditions
-	// reported has the conditions that the node reports, changes those that differ from
-	// the status.
-	reported []*modelv1.NodeCondition
+	// changes has the reported conditions that differ from the status.
 	changes  map[modelv1.NodeConditionType]conditionChange
 	dataPath dataPathState
 }
@@ -124,7 +126,9 @@ const never = -1
 // Invariant: a node is Down only after a whole lease without a heartbeat of its newest
 // session, or after its own announcement.
 type leases struct {
-	nodes map[id.ID]*lease
+	// events are committed before the statuses that have changed with them.
+	events []*logv1.Operation
+	nodes  map[id.ID]*lease
 	// tickCount counts the ticks. nextCheck is the first tick at which a lease may change; before
 	// that, tick does not check the nodes.
 	tickCount, nextCheck int
@@ -135,8 +139,6 @@ type leases struct {
 	// lateTicks is the silence after which a node has missed a heartbeat.
 	lateTicks        int
 	massFailureGuard bool
-	// conditionsEnabled is true if the nodes' conditions are stored.
-	conditionsEnabled bool
 }
 
 func newLeases(full time.Duration, guard bool) *leases {
@@ -347,6 +349,10 @@ func (l *leases) tick(now time.Time) (deferred int) {
 		if ls.state == modelv1.NodeState_NODE_STATE_DOWN {
 			continue
 		}
+		if ls.unsupported {
+			l.awaitUpgrade(ls, now)
+			continue
+		}
 		alive++
 		l.applyLastingConditions(ls)
 		unheard := l.tickCount - ls.lastHeartbeat
@@ -450,5 +456,6 @@ func cloneStatus(s *modelv1.NodeStatus) *modelv1.NodeStatus {
 		ClockAhead: s.GetClockAhead(), ClockBy: s.GetClockBy(), TwinBoot: s.GetTwinBoot(), TwinAddress: s.GetTwinAddress(),
 		Conditions: s.GetConditions(), WireguardSharedKey: s.GetWireguardSharedKey(), RestartLease: s.GetRestartLease(),
 		UnresponsiveTasks: s.GetUnresponsiveTasks(), DataPathFault: s.GetDataPathFault(),
+		MisplacedData: s.GetMisplacedData(), LastDeletion: s.GetLastDeletion(),
 	}
 }

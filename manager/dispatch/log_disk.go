@@ -6,9 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -26,10 +24,7 @@ func sanitizeLogDiskFault(f *modelv1.LogDiskFault) *modelv1.LogDiskFault {
 
 // applyLogDiskFault stores the last report of a node on the disk of its logs. It does so at once, because the log writer
 // has waited already.
-func (l *leases) applyLogDiskFault(snap *store.Snapshot, ls *lease, now time.Time) {
-	if snap.FeatureLevel() < featurelevel.Sixth {
-		return
-	}
+func (l *leases) applyLogDiskFault(ls *lease, now time.Time) {
 	fault, stored := proto.CloneOf(ls.health.GetLogDiskFault()), ls.status.GetLogDiskFault()
 	if fault != nil {
 		fault.Since = cmp.Or(stored.GetSince(), now.UnixNano())

@@ -4,15 +4,13 @@ import (
 	"context"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestAFaultOfTheLogDiskIsStoredFromLevelSixAndIsNoCondition(t *testing.T) {
+func TestAFaultOfTheLogDiskIsStoredAndIsNoCondition(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-		r.raiseLevel(featurelevel.Fifth)
 		a := follower.open(ctx, t, 1, opening(1))
 		report := func(f *modelv1.LogDiskFault) *modelv1.LogDiskFault {
 			a.sendAndWait(&dispatchv1.SessionRequest{Conditions: &dispatchv1.NodeConditions{LogDiskFault: f}})
@@ -23,10 +21,6 @@ func TestAFaultOfTheLogDiskIsStoredFromLevelSixAndIsNoCondition(t *testing.T) {
 			return status.GetLogDiskFault()
 		}
 		hung := &modelv1.LogDiskFault{Cause: modelv1.LogDiskFault_CAUSE_HUNG, Directory: "/var/log/skep"}
-		if got := report(hung); got != nil {
-			t.Errorf("got %v at level 5, want nothing", got)
-		}
-		r.raiseLevel(featurelevel.Sixth)
 		first := report(hung)
 		if first.GetCause() != hung.GetCause() || first.GetDirectory() != hung.GetDirectory() || first.GetSince() == 0 {
 			t.Errorf("got %v, want %v with a time", first, hung)

@@ -26,7 +26,6 @@ func TestEveryNodeReceivesThePublishedPorts(t *testing.T) {
 		number(2, 8)
 		r.do(clustertest.PutNetwork(70, true), clustertest.SeeNode(2, "10.9.0.2", ""), clustertest.WithPorts(clustertest.PutService(50, "ping", 1), 8080), clustertest.CreateTask(11, 50, 2, 70))
 		first, second := opening(1), opening(1)
-		first.Open.Hello.FeatureLevel, second.Open.Hello.FeatureLevel = 2, 2
 		a, b := follower.open(ctx, t, 1, first), leader.open(ctx, t, 3, second)
 		check := func(got *dispatchv1.NetworkState, number uint32, changedAt int64) {
 			t.Helper()
@@ -68,7 +67,7 @@ func (a *agent) nextAssignments() *dispatchv1.Assignments {
 // TestATaskComesWithItsNetwork follows a node from its first to its last task in a network.
 func TestATaskComesWithItsNetwork(t *testing.T) {
 	t.Parallel()
-	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, follower *manager) {
+	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
 		r.service()
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{Id: clustertest.ID(70).Bytes(), Spec: &modelv1.NetworkSpec{Name: "web"}}}})
 		r.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
@@ -86,9 +85,7 @@ func TestATaskComesWithItsNetwork(t *testing.T) {
 			r.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 				Task: nodeN(task).Bytes(), Node: nodeN(node).Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
 		}
-		first, old := opening(1), opening(1)
-		first.Open.Hello.FeatureLevel = 2
-		a, b := follower.open(ctx, t, 1, first), leader.open(ctx, t, 3, old)
+		a := follower.open(ctx, t, 1, opening(1))
 		create(11, 2)
 		if got := a.nextAssignments(); !got.GetComplete() || got.GetNetworks() != nil {
 			t.Errorf("a node without networks receives %v", got)
@@ -117,11 +114,6 @@ func TestATaskComesWithItsNetwork(t *testing.T) {
 		reported(10, 1, taskstate.Failed)
 		if got := a.nextAssignments(); got.GetNetworks() != nil || len(got.GetDropObjects()) != 3 {
 			t.Errorf("after the last task of the network the node receives %v, want the network, the task and the service dropped", got)
-		}
-		b.nextAssignments()
-		create(13, 3)
-		if got := b.nextAssignments(); len(got.GetPut()) != 1 || got.GetNetworks() != nil {
-			t.Errorf("an agent of feature level 1 receives %v", got)
 		}
 	})
 }

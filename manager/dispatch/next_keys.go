@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -54,7 +53,7 @@ func (k *nextKeys) share(snap *store.Snapshot, l *leases, now time.Time) {
 func (k *nextKeys) update(snap *store.Snapshot, l *leases) {
 	was := *k
 	*k = nil
-	if !snap.HasNextKeys() || snap.FeatureLevel() < featurelevel.Second {
+	if !snap.HasNextKeys() {
 		return
 	}
 	*k = nextKeys{}

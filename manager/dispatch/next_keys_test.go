@@ -11,7 +11,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	"github.com/skep-project/skep/manager/store"
@@ -41,7 +40,6 @@ type keyCluster struct {
 
 func newKeyCluster(fail func(string, ...any), nodes int) *keyCluster {
 	c := &keyCluster{Cluster: clustertest.New(fail, nodes, 0, 0)}
-	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	c.elect()
 	for n := range nodes {
 		key := c.newKey()
@@ -235,26 +233,20 @@ func TestALostNodeDelaysNewKeys(t *testing.T) {
 	}
 }
 
-// TestANodeGetsItsNextKeyWhenAllAgentsHaveIt uses two managers and real sessions. One of the other agents is of
-// the first feature level, which has no networks.
+// TestANodeGetsItsNextKeyWhenAllAgentsHaveIt uses two managers and real sessions.
 func TestANodeGetsItsNextKeyWhenAllAgentsHaveIt(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, follower *manager) {
-		r.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
-		first, second, old := opening(1), opening(1), opening(1)
-		first.Open.Hello.FeatureLevel, second.Open.Hello.FeatureLevel = 2, 2
+		first, second, third := opening(1), opening(1), opening(1)
 		first.Description.WireguardKey, first.Description.WireguardNextKey = []byte("key"), []byte("next")
-		a, b, c := follower.open(ctx, t, 1, first), leader.open(ctx, t, 2, second), leader.open(ctx, t, 3, old)
+		a, b, c := follower.open(ctx, t, 1, first), leader.open(ctx, t, 2, second), leader.open(ctx, t, 3, third)
 		shared := func() string {
 			synctest.Wait()
 			return string(r.Snapshot().Node(nodeN(1)).GetStatus().GetWireguardSharedKey())
 		}
 		beat := func(number uint64, agents ...*agent) {
 			for _, x := range agents {
-				req := &dispatchv1.SessionRequest{Heartbeat: number}
-				if x != c {
-					req.Applied = r.Snapshot().Index()
-				}
+				req := &dispatchv1.SessionRequest{Heartbeat: number, Applied: r.Snapshot().Index()}
 				if err := x.Send(req); err != nil {
 					t.Fatal(err)
 				}

@@ -32,46 +32,42 @@ func (r *replica) remove(n byte) {
 }
 
 // TestATemplateIsDroppedAfterItsLastTask also checks that the next task sends the
-// template again. Agents of the first release receive no drops. They remove templates
-// with each complete set.
+// template again.
 func TestATemplateIsDroppedAfterItsLastTask(t *testing.T) {
 	t.Parallel()
-	for _, level := range []uint32{1, 2} {
-		inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, _ *manager) {
-			r.service()
-			r.taskOf(10, 1)
-			r.taskOf(11, 1)
-			first := opening(1)
-			first.Open.Hello.FeatureLevel = level
-			a := leader.open(ctx, t, 1, first)
-			next := func() *dispatchv1.Assignments {
-				t.Helper()
-				return a.until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil }).GetAssignments()
+	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, _ *manager) {
+		r.service()
+		r.taskOf(10, 1)
+		r.taskOf(11, 1)
+		first := opening(1)
+		a := leader.open(ctx, t, 1, first)
+		next := func() *dispatchv1.Assignments {
+			t.Helper()
+			return a.until("assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil }).GetAssignments()
+		}
+		if got := next(); len(got.GetTemplates()) != 1 || got.GetTemplates()[0].GetServiceName() != "ping" ||
+			got.GetTemplates()[0].GetTemplate().GetContainer().GetImage() != "alpine" {
+			t.Fatalf("first assignments = %v, want one template", got)
+		}
+		r.remove(10)
+		if got := next(); len(got.GetDrop()) != 1 || len(got.GetDropObjects()) != 0 {
+			t.Errorf("%v after one of two tasks was removed, want the template kept", got)
+		}
+		r.remove(11)
+		got := next()
+		if len(got.GetDropObjects()) != 1 {
+			t.Errorf("%v after both tasks were removed", got)
+		}
+		for _, o := range got.GetDropObjects() {
+			if want := (objectKey{dispatchv1.ObjectKind_OBJECT_KIND_TEMPLATE, nodeN(50), 1}).ref(); !proto.Equal(o, want) {
+				t.Errorf("%v is dropped, want %v", o, want)
 			}
-			if got := next(); len(got.GetTemplates()) != 1 || got.GetTemplates()[0].GetServiceName() != "ping" ||
-				got.GetTemplates()[0].GetTemplate().GetContainer().GetImage() != "alpine" {
-				t.Fatalf("first assignments = %v, want one template", got)
-			}
-			r.remove(10)
-			if got := next(); len(got.GetDrop()) != 1 || len(got.GetDropObjects()) != 0 {
-				t.Errorf("level %d: %v after one of two tasks was removed, want the template kept", level, got)
-			}
-			r.remove(11)
-			got := next()
-			if len(got.GetDropObjects()) != int(level)-1 {
-				t.Errorf("level %d: %v after both tasks were removed", level, got)
-			}
-			for _, o := range got.GetDropObjects() {
-				if want := (objectKey{dispatchv1.ObjectKind_OBJECT_KIND_TEMPLATE, nodeN(50), 1}).ref(); !proto.Equal(o, want) {
-					t.Errorf("%v is dropped, want %v", o, want)
-				}
-			}
-			r.taskOf(12, 1)
-			if got := next(); len(got.GetTemplates()) != 1 {
-				t.Errorf("level %d: %v for another task, want the template again", level, got)
-			}
-		})
-	}
+		}
+		r.taskOf(12, 1)
+		if got := next(); len(got.GetTemplates()) != 1 {
+			t.Errorf("%v for another task, want the template again", got)
+		}
+	})
 }
 
 // TestUpdatesLeakNoTasksOrObjects checks that a session with many updates keeps only the
@@ -82,7 +78,7 @@ func TestUpdatesLeakNoTasksOrObjects(t *testing.T) {
 	r.service()
 	watch := r.Watch(store.KeyAssignmentsOfNode(nodeN(1)))
 	defer watch.Close()
-	w, agent := newAssignedWork(nodeN(1), &templates{}, 2), map[string]bool{}
+	w, agent := newAssignedWork(nodeN(1), &templates{}), map[string]bool{}
 	watch.Take()
 	w.complete(r.Snapshot())
 	for n := range byte(100) {

@@ -3,18 +3,16 @@ package dispatch
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/parts"
 	"github.com/skep-project/skep/manager/dispatch/netstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // divideResponse returns the messages that carry resp, because its assignments may be too
-// large for one. The first message has all other fields. Agents of feature level 1 accept
-// a complete set only in one message.
-func divideResponse(resp *dispatchv1.SessionResponse, agentLevel uint32) []*dispatchv1.SessionResponse {
+// large for one. The first message has all other fields.
+func divideResponse(resp *dispatchv1.SessionResponse) []*dispatchv1.SessionResponse {
 	set := resp.GetAssignments()
-	if set == nil || set.GetComplete() && agentLevel < featurelevel.Second {
+	if set == nil {
 		return []*dispatchv1.SessionResponse{resp}
 	}
 	divided := divideAssignments(set)
@@ -53,6 +51,7 @@ func divideAssignments(a *dispatchv1.Assignments) []*dispatchv1.Assignments {
 	}
 	last := out[len(out)-1]
 	last.Complete, last.Drop, last.DropObjects = a.GetComplete(), a.GetDrop(), a.GetDropObjects()
+	last.Volumes = a.GetVolumes()
 	return out
 }
 

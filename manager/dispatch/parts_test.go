@@ -30,7 +30,7 @@ func largeAssignments(n byte, complete bool) *dispatchv1.Assignments {
 func TestALargeAssignmentSetIsSentInParts(t *testing.T) {
 	t.Parallel()
 	resp := &dispatchv1.SessionResponse{Parameters: &dispatchv1.SessionParameters{Lease: 1}, Heartbeat: 3, Assignments: largeAssignments(10, true)}
-	messages := divideResponse(proto.CloneOf(resp), 2)
+	messages := divideResponse(proto.CloneOf(resp))
 	if len(messages) < 3 {
 		t.Fatalf("%d messages for 10 MiB, want at least 3", len(messages))
 	}
@@ -56,22 +56,12 @@ func TestALargeAssignmentSetIsSentInParts(t *testing.T) {
 	}
 }
 
-func TestAnAgentOfTheFirstFeatureLevelGetsOneMessage(t *testing.T) {
-	t.Parallel()
-	resp := &dispatchv1.SessionResponse{Assignments: largeAssignments(10, true)}
-	for _, level := range []uint32{0, 1} {
-		if got := divideResponse(resp, level); len(got) != 1 || got[0] != resp {
-			t.Errorf("level %d: %d messages, want the message undivided", level, len(got))
-		}
-	}
-}
-
 // TestTemplateAndNetworkComeBeforeTheTask matters because an agent applies each part of an
 // increment at once.
 func TestTemplateAndNetworkComeBeforeTheTask(t *testing.T) {
 	t.Parallel()
 	known, networks := map[string]bool{}, 0
-	messages := divideResponse(&dispatchv1.SessionResponse{Assignments: largeAssignments(10, false)}, 1)
+	messages := divideResponse(&dispatchv1.SessionResponse{Assignments: largeAssignments(10, false)})
 	for _, m := range messages {
 		for _, tpl := range m.GetAssignments().GetTemplates() {
 			known[string(tpl.GetService())] = true

@@ -4,24 +4,21 @@ import (
 	"context"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestKnownAnswersToProbesAreStoredFromTheSixthFeatureLevelOn(t *testing.T) {
+func TestKnownAnswersToProbesAreStored(t *testing.T) {
 	t.Parallel()
 	const address = modelv1.ProbeAnswer_PROBE_ANSWER_ADDRESS
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
 		r.service()
 		a, sequence := follower.open(ctx, t, 1, opening(1)), uint64(0)
 		for i, tt := range []struct {
-			level      uint32
 			sent, want modelv1.ProbeAnswer
-		}{{featurelevel.Fifth, address, 0}, {featurelevel.Sixth, address, address}, {featurelevel.Sixth, 99, 0}} {
-			r.raiseLevel(tt.level)
+		}{{address, address}, {99, 0}} {
 			task := r.task(20+byte(i), 1).GetId()
 			for _, status := range []*modelv1.TaskStatus{{State: taskstate.Running, ProbeAnswer: tt.sent}, {State: taskstate.Shutdown}} {
 				sequence++
@@ -32,18 +29,5 @@ func TestKnownAnswersToProbesAreStoredFromTheSixthFeatureLevelOn(t *testing.T) {
 				}
 			}
 		}
-	})
-}
-
-func TestAnAgentGetsACompleteSetWhenAnswersToProbesCanBeStored(t *testing.T) {
-	t.Parallel()
-	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-		r.raiseLevel(featurelevel.Fifth)
-		a := follower.open(ctx, t, 1, opening(1))
-		before := r.Snapshot().Index()
-		r.raiseLevel(featurelevel.Sixth)
-		a.until("a complete set", func(m *dispatchv1.SessionResponse) bool {
-			return m.GetAssignments().GetComplete() && m.GetAssignments().GetIndex() > before
-		})
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -22,21 +21,18 @@ func TestTheNewestReadinessIsStoredBesideTheState(t *testing.T) {
 		var at int64
 		for i, tt := range []struct {
 			name             string
-			level            uint32
 			state            taskstate.State
 			sent             *modelv1.Readiness
 			withdrawn, isNew bool
 		}{
-			{"below level 6", featurelevel.Fifth, taskstate.Starting, &modelv1.Readiness{Sequence: 1, Withdrawn: true}, false, false},
-			{"before the first success", featurelevel.Sixth, taskstate.Starting, &modelv1.Readiness{Sequence: 2, Withdrawn: true, Reason: long}, true, true},
-			{"the first success", featurelevel.Sixth, taskstate.Running, &modelv1.Readiness{Sequence: 3}, false, true},
-			{"a failure", featurelevel.Sixth, taskstate.Running, &modelv1.Readiness{Sequence: 5, Withdrawn: true, At: 1}, true, true},
-			{"a late report", featurelevel.Sixth, taskstate.Running, &modelv1.Readiness{Sequence: 4}, true, false},
-			{"a restart of the agent", featurelevel.Sixth, taskstate.Running, &modelv1.Readiness{Sequence: 6, Withdrawn: true}, true, false},
-			{"the end", featurelevel.Sixth, taskstate.Shutdown, nil, true, false},
+			{"before the first success", taskstate.Starting, &modelv1.Readiness{Sequence: 2, Withdrawn: true, Reason: long}, true, true},
+			{"the first success", taskstate.Running, &modelv1.Readiness{Sequence: 3}, false, true},
+			{"a failure", taskstate.Running, &modelv1.Readiness{Sequence: 5, Withdrawn: true, At: 1}, true, true},
+			{"a late report", taskstate.Running, &modelv1.Readiness{Sequence: 4}, true, false},
+			{"a restart of the agent", taskstate.Running, &modelv1.Readiness{Sequence: 6, Withdrawn: true}, true, false},
+			{"the end", taskstate.Shutdown, nil, true, false},
 		} {
 			time.Sleep(time.Second)
-			r.raiseLevel(tt.level)
 			sequence, report := uint64(i+1), &dispatchv1.TaskReport{Task: task, Status: &modelv1.TaskStatus{State: tt.state, AgentAt: 1, Readiness: tt.sent}}
 			a.sendAndWait(&dispatchv1.SessionRequest{Reports: &dispatchv1.Reports{Sequence: sequence, Reports: []*dispatchv1.TaskReport{report}}})
 			a.until("the acknowledgement", func(m *dispatchv1.SessionResponse) bool { return m.GetReports() == sequence })

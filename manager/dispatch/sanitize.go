@@ -86,6 +86,7 @@ func sanitizeConditions(c *dispatchv1.NodeConditions) *dispatchv1.NodeConditions
 	}
 	sortConditions(out.GetConditions())
 	out.LogDiskFault = sanitizeLogDiskFault(c.GetLogDiskFault())
+	out.MisplacedData, out.Deletions = sanitizeMisplaced(c.GetMisplacedData()), sanitizeDeletions(c.GetDeletions())
 	return out
 }
 
@@ -102,6 +103,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		Subnets: sanitizeSubnets(d.GetSubnets()), FloatingAddresses: sanitizeAddresses(d.GetFloatingAddresses(), floatingspec.MaxAddresses),
 	}
 	sanitizeClusterVolumes(out, d)
+	out.VolumeGenerations = sanitizeGenerations(d.GetVolumeGenerations())
 	out.InputFirewall, out.Images = rpc.OneLine(d.GetInputFirewall(), maxName), sanitizeInventory(d.GetImages())
 	if save := d.GetUnlockKeySave(); save != nil {
 		out.UnlockKeySave = &modelv1.UnlockKeySave{Number: save.GetNumber(), Fault: rpc.OneLine(save.GetFault(), maxReason)}
@@ -145,6 +147,14 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		}
 		if x := d.GetVolumes()[name]; len(x) == id.Size && volumespec.ValidateName(name) == nil {
 			out.Volumes[name] = x
+		}
+	}
+	for _, name := range firstKeys(d.GetUnpinnedVolumes(), maxVolumes) {
+		if out.UnpinnedVolumes == nil {
+			out.UnpinnedVolumes = map[string]string{}
+		}
+		if volumespec.ValidateName(name) == nil {
+			out.UnpinnedVolumes[name] = rpc.OneLine(d.GetUnpinnedVolumes()[name], maxName)
 		}
 	}
 	for _, name := range firstKeys(d.GetEngineLabels(), maxLabels) {

@@ -177,6 +177,8 @@ func TestSanitizeKeepsEveryField(t *testing.T) {
 	fill(plugin.ProtoReflect())
 	fill(volume.ProtoReflect())
 	volume.Volume, volume.Attachment = nodeN(1).Bytes(), nodeN(2).Bytes()
+	d.UnpinnedVolumes = map[string]string{"share": "nfs"}
+	d.VolumeGenerations[0].Id = nodeN(3).Bytes()
 	d.CsiNodes, d.ClusterVolumes = []*modelv1.CSINode{plugin}, []*modelv1.ClusterVolumeReport{volume}
 	d.Addresses, d.FloatingAddresses = []string{"10.0.0.1"}, []string{"10.0.0.2"}
 	if got := sanitizeDescription(d); !proto.Equal(got, d) {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
@@ -180,6 +179,12 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	if end := s.catchUp(ctx); end != nil {
 		return stream.Send(&dispatchv1.SessionResponse{End: end})
 	}
+	if s.cfg.Admit != nil {
+		if err := s.cfg.Admit(s.cfg.Store.Snapshot(), open.GetHello()); err != nil {
+			s.sessions.reportRefused(caller.Node, open.GetHello())
+			return err
+		}
+	}
 	if s.cfg.Store.Snapshot().Cluster().GetFips() && !open.GetHello().GetFips() {
 		return rpc.RefuseFIPS(fmt.Sprintf("open session of node %s", caller.Node))
 	}
@@ -289,21 +294,20 @@ func (s *Server) receiveRequests(ctx context.Context, stream dispatchv1.Dispatch
 func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, sess *session, open *dispatchv1.Open, reader <-chan error) error {
 	w := s.watchNode(sess.node, sess.node)
 	defer func() { w.Close() }()
-	n := s.networks.Open(sess.node, open.GetHello().GetFeatureLevel(), sess.wake)
+	n := s.networks.Open(sess.node, sess.wake)
 	defer n.Close()
 	sw := &sessionWriter{
-		session: sess, networks: n, work: newAssignedWork(sess.node, &s.templates, open.GetHello().GetFeatureLevel()), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
-		heldHistory: open.GetHistory(), acceptsSpares: open.GetHello().GetFeatureLevel() >= featurelevel.Sixth,
+		session: sess, networks: n, work: newAssignedWork(sess.node, &s.templates), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
+		heldHistory: open.GetHistory(),
 	}
 	list, listed := s.managers.get()
 	complete, allNodes := s.cfg.Store.WatchedIndex(), false
-	first := n.Refresh(nil, true)
-	resp, storesAnswers := sw.compose(first, list, nil, true), first.FeatureLevel() >= featurelevel.Sixth
+	resp := sw.compose(n.Refresh(nil, true), list, nil, true)
 	for {
 		spares, sparesChanged := s.spares.get(sess.node)
 		if resp = sw.addSpareImages(resp, spares); resp != nil {
 			ended, counted := resp.GetEnd() != nil || resp.GetFarewellCommitted(), resp.GetHeartbeat() != 0
-			if err := sendResponse(stream, resp, sess, open.GetHello().GetFeatureLevel()); err != nil {
+			if err := sendResponse(stream, resp, sess); err != nil {
 				return err
 			}
 			if ended {
@@ -337,12 +341,7 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 			complete, changes, reset = s.cfg.Store.WatchedIndex(), nil, true
 			snap = n.Refresh(nil, true)
 		}
-		if !storesAnswers && snap.FeatureLevel() >= featurelevel.Sixth { // after a complete set, the agent reports the answers to probes again
-			storesAnswers, reset = true, true
-			snap = n.Refresh(nil, true)
-		}
 		if reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == logv1.Kind_KIND_NODE }) {
-			s.sessions.recorded(sess, snap)
 			sess.endIfDisplaced(snap)
 		}
 		resp = sw.compose(snap, list, changes, reset)
@@ -355,17 +354,15 @@ func (s *Server) watchNode(node, records id.ID) *store.Watch {
 		store.Key{Kind: logv1.Kind_KIND_NODE, ID: records}, store.Key{Kind: logv1.Kind_KIND_CLUSTER}, store.Key{Kind: logv1.Kind_KIND_MEMBER})
 }
 
-// sendResponse sends resp to s's agent, in several messages if necessary. An agent of
-// feature level 1 does not report what it has applied, so the manager does not check its
-// progress.
-func sendResponse(stream dispatchv1.Dispatch_SessionServer, resp *dispatchv1.SessionResponse, s *session, agentLevel uint32) error {
+// sendResponse sends resp to s's agent, in several messages if necessary.
+func sendResponse(stream dispatchv1.Dispatch_SessionServer, resp *dispatchv1.SessionResponse, s *session) error {
 	index := resp.GetAssignments().GetIndex()
-	for _, part := range divideResponse(resp, agentLevel) {
+	for _, part := range divideResponse(resp) {
 		if err := stream.Send(part); err != nil {
 			return err
 		}
 	}
-	if index != 0 && agentLevel >= featurelevel.Second {
+	if index != 0 {
 		s.sent.Store(index)
 	}
 	return nil

@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +31,8 @@ type sessions struct {
 	ended  []*dispatchv1.Liveness
 	// claims has the sessions that wait for the identity of their node, and whose claim is to be sent.
 	claims map[*session]struct{}
+	// refused has the agents below the floor that the leader is to be told of.
+	refused map[id.ID]*dispatchv1.RefusedAgent
 	// announcements has the unacknowledged announcements by node.
 	announcements  map[id.ID]*stopAnnouncement
 	pending        []pendingBatch
@@ -61,6 +65,7 @@ func newSessions() *sessions {
 		dirty:  make(map[*session]struct{}),
 		claims: make(map[*session]struct{}),
 
+		refused:       make(map[id.ID]*dispatchv1.RefusedAgent),
 		announcements: make(map[id.ID]*stopAnnouncement),
 		unacked:       make(map[*session]struct{}),
 		wake:          make(chan struct{}, 1),
@@ -263,7 +268,7 @@ func (s *sessions) fullReport(now time.Time) *dispatchv1.RelayRequest {
 func (s *sessions) nextReport(now time.Time) *dispatchv1.RelayRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.dirty)+len(s.ended)+len(s.claims) == 0 && s.nextPending == len(s.pending) && !s.hasUnsentAnnouncement() {
+	if len(s.dirty)+len(s.ended)+len(s.claims)+len(s.refused) == 0 && s.nextPending == len(s.pending) && !s.hasUnsentAnnouncement() {
 		return nil
 	}
 	req := &dispatchv1.RelayRequest{Clock: now.UnixNano()}
@@ -275,13 +280,15 @@ func (s *sessions) nextReport(now time.Time) *dispatchv1.RelayRequest {
 	return req
 }
 
-// attach adds ended sessions, announcements, claims, and as many batches of reports as fit. The
-// caller holds s.mu.
+// attach adds ended sessions, announcements, claims, refused agents, and as many batches of reports
+// as fit. The caller holds s.mu.
 func (s *sessions) attach(req *dispatchv1.RelayRequest, now time.Time) {
 	req.Liveness = append(req.Liveness, s.ended...)
 	s.ended = nil
 	s.attachAnnouncements(req, now)
 	s.attachClaims(req, now)
+	req.Refused = slices.Collect(maps.Values(s.refused))
+	clear(s.refused)
 	for size := 0; s.nextPending < len(s.pending); s.nextPending++ {
 		h := s.pending[s.nextPending]
 		if size += h.bytes; size > relayBytes && len(req.Reports) > 0 {

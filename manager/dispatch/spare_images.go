@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagekey"
 	"github.com/skep-project/skep/internal/rpc"
@@ -85,9 +84,7 @@ func (s *Server) updateSpareLists(ctx context.Context) error {
 		settings.Take()
 		objects.Take()
 		snap, began := s.cfg.Store.Snapshot(), time.Now()
-		if snap.FeatureLevel() >= featurelevel.Sixth {
-			s.spares.set(snap, s.cfg.SpareImages(snap))
-		}
+		s.spares.set(snap, s.cfg.SpareImages(snap))
 		var objectsChanged <-chan struct{}
 		if snap.Cluster().GetSpec().GetSpareImages() {
 			objectsChanged = objects.C()
@@ -102,9 +99,9 @@ func (s *Server) updateSpareLists(ctx context.Context) error {
 	}
 }
 
-// addSpareImages adds the list to resp, which may be nil, if the agent accepts it and does not have it.
+// addSpareImages adds the list to resp, which may be nil, if the agent does not have it.
 func (w *sessionWriter) addSpareImages(resp *dispatchv1.SessionResponse, list *dispatchv1.SpareImages) *dispatchv1.SessionResponse {
-	if !w.acceptsSpares || list == w.spares {
+	if list == w.spares {
 		return resp
 	}
 	if resp == nil {
@@ -118,7 +115,7 @@ func (w *sessionWriter) addSpareImages(resp *dispatchv1.SessionResponse, list *d
 // images yet. Otherwise each restart of a daemon would move the spare images of the node.
 func withLastInventory(desc *modelv1.NodeDescription, n *modelv1.Node) *modelv1.NodeDescription {
 	last := n.GetDescription().GetImages()
-	if last == nil || desc.GetImages() != nil || featurelevel.OfNode(desc) < featurelevel.Sixth {
+	if last == nil || desc.GetImages() != nil {
 		return desc
 	}
 	desc = proto.CloneOf(desc)

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagekey"
 	"github.com/skep-project/skep/manager/store"
@@ -38,14 +37,12 @@ func (r *replica) keepSpares(on bool) {
 func TestAnAgentGetsEachChangeOfItsSpareImagesOnce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-		r.raiseLevel(featurelevel.Sixth)
 		r.service()
 		r.task(10, 2)
 		synctest.Wait() // Run has read the configuration
 		follower.cfg.SpareImages = spareForEachTask
 		go func() { _ = follower.updateSpareLists(ctx) }()
 		req := opening(1)
-		req.Open.Hello.FeatureLevel = featurelevel.Sixth
 		a := follower.open(ctx, t, 1, req)
 		for i, step := range []struct {
 			change func()
@@ -60,32 +57,21 @@ func TestAnAgentGetsEachChangeOfItsSpareImagesOnce(t *testing.T) {
 	})
 }
 
-func TestAnOlderAgentGetsNoSpareImages(t *testing.T) {
-	t.Parallel()
-	if resp := new(sessionWriter).addSpareImages(nil, noSpares); resp != nil {
-		t.Errorf("got %v, want no message", resp)
-	}
-}
-
-func TestAnInventoryIsStoredFromTheSixthLevelAndOutlastsARestartOfItsAgent(t *testing.T) {
+func TestAnInventoryIsStoredAndOutlastsARestartOfItsAgent(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
 		a := follower.open(ctx, t, 1, opening(1))
 		for i, step := range []struct {
-			swarm, agent uint32
-			sent         *modelv1.ImageInventory
-			want         []uint64
+			sent *modelv1.ImageInventory
+			want []uint64
 		}{
-			{featurelevel.Fifth, featurelevel.Sixth, &modelv1.ImageInventory{Keys: []uint64{1}}, nil},
-			{featurelevel.Sixth, featurelevel.Sixth, &modelv1.ImageInventory{Keys: []uint64{2, 1}}, []uint64{1, 2}},
-			{featurelevel.Sixth, featurelevel.Sixth, nil, []uint64{1, 2}},
-			{featurelevel.Sixth, featurelevel.Sixth, &modelv1.ImageInventory{}, nil},
-			{featurelevel.Sixth, featurelevel.Sixth, &modelv1.ImageInventory{Keys: []uint64{3}}, []uint64{3}},
-			{featurelevel.Sixth, featurelevel.Fifth, nil, nil}, // a downgraded agent
+			{&modelv1.ImageInventory{Keys: []uint64{2, 1}}, []uint64{1, 2}},
+			{nil, []uint64{1, 2}},
+			{&modelv1.ImageInventory{}, nil},
+			{&modelv1.ImageInventory{Keys: []uint64{3}}, []uint64{3}},
 		} {
-			r.raiseLevel(step.swarm)
 			beat := uint64(i + 2)
-			a.sendAndWait(&dispatchv1.SessionRequest{Description: &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: step.agent, Images: step.sent}})
+			a.sendAndWait(&dispatchv1.SessionRequest{Description: &modelv1.NodeDescription{Hostname: "dev01", Images: step.sent}})
 			a.sendAndWait(&dispatchv1.SessionRequest{Heartbeat: beat})
 			a.until("the heartbeat", func(m *dispatchv1.SessionResponse) bool { return m.GetHeartbeat() == beat })
 			synctest.Wait()

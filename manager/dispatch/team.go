@@ -46,18 +46,11 @@ func (w *assignedWork) followTeams(snap *store.Snapshot, a *dispatchv1.Assignmen
 // whole one for addWithheld.
 func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.NodeDescription) *modelv1.NodeDescription {
 	delete(agg.withheld, node)
-	if snap.FeatureLevel() >= featurelevel.Sixth || desc == nil {
+	if snap.FeatureLevel() >= featurelevel.Seventh || desc == nil {
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.HostProblems, known.InputFirewall, known.Images, known.UnlockKeySave = nil, "", nil, nil
-	if snap.FeatureLevel() < featurelevel.Fifth {
-		known.KeptPorts, known.Subnets, known.FloatingAddresses = nil, nil, nil
-		known.CsiNodes, known.ClusterVolumes = nil, nil
-	}
-	if snap.FeatureLevel() < featurelevel.Fourth {
-		known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
-	}
+	known.UnpinnedVolumes = nil
 	if !proto.Equal(known, desc) {
 		agg.withheld[node] = withheldDescription{desc, snap.FeatureLevel()}
 	}

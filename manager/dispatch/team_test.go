@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"log/slog"
+	"maps"
 	"slices"
 	"testing"
 
@@ -22,7 +23,7 @@ func TestAssignmentsFollowTheTeamAndHaveOnlyWhatTheNodeNeeds(t *testing.T) {
 		Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME}}}},
 	}}}, clustertest.CreateTask(101, 50, 1), clustertest.CreateTask(102, 51, 1))
 	node := clustertest.ID(1)
-	watch, w := (&Server{cfg: Config{Store: c.Store}}).watchNode(node, node), newAssignedWork(node, &templates{}, featurelevel.Fourth)
+	watch, w := (&Server{cfg: Config{Store: c.Store}}).watchNode(node, node), newAssignedWork(node, &templates{})
 	defer watch.Close()
 	w.complete(c.Snapshot())
 	check := func(when string, want ...*modelv1.TeamSpec) {
@@ -53,6 +54,7 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 		Addresses: []string{"fd99::1%x", "127.0.0.1", "}"}, KeptPorts: []string{"65535/udp"},
 		Subnets: []string{"192.0.2.1/24", "::/0", "}"}, FloatingAddresses: []string{"FD99::7", "}"},
 		HostProblems: []*modelv1.HostProblem{{Check: "fips\x1b"}}, InputFirewall: "ufw", UnlockKeySave: &modelv1.UnlockKeySave{Number: 1, Fault: "no TPM"},
+		UnpinnedVolumes: map[string]string{"data": "x"},
 	})
 	check := func(level uint32, d *modelv1.NodeDescription, want ...string) {
 		got := slices.Concat(d.GetAddresses(), d.GetKeptPorts(), d.GetSubnets(), d.GetFloatingAddresses())
@@ -65,6 +67,7 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 		if fault := d.GetUnlockKeySave().GetFault(); fault != "" {
 			got = append(got, fault)
 		}
+		got = slices.AppendSeq(got, maps.Keys(d.GetUnpinnedVolumes()))
 		if !slices.Equal(got, want) {
 			t.Errorf("at level %d, the leader writes %q, want %q", level, got, want)
 		}
@@ -74,8 +77,7 @@ func TestEachFieldOfADescriptionIsStoredWhenTheSwarmReachesItsLevel(t *testing.T
 		agg.applySettings(r.Snapshot())
 		check(level, agg.descriptions[nodeN(1)], want...)
 	}
-	check(r.Snapshot().FeatureLevel(), agg.storable(r.Snapshot(), nodeN(1), reported))
-	raise(featurelevel.Fourth, "fd99::1")
-	raise(featurelevel.Fifth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7")
-	raise(featurelevel.Sixth, "fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7", "fips?", "ufw", "no TPM")
+	atFloor := []string{"fd99::1", "65535/udp", "192.0.2.0/24", "fd99::7", "fips?", "ufw", "no TPM"}
+	check(featurelevel.Floor, agg.storable(r.Snapshot(), nodeN(1), reported), atFloor...)
+	raise(featurelevel.Seventh, append(atFloor, "data")...)
 }

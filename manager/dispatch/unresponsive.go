@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -34,20 +33,16 @@ func sanitizeUnresponsive(all []*modelv1.UnresponsiveTask) (out []*modelv1.Unres
 	return slices.CompactFunc(out, func(a, b *modelv1.UnresponsiveTask) bool { return bytes.Equal(a.GetTask(), b.GetTask()) })
 }
 
-// applyHealth applies the last conditions and unresponsive tasks of a node, as far as the feature level allows. It stores
-// the tasks at once, because the agent has waited already.
+// applyHealth applies the last conditions and unresponsive tasks of a node. It stores the tasks at once, because the agent has
+// waited already.
 func (l *leases) applyHealth(snap *store.Snapshot, node id.ID, now time.Time) {
 	ls := l.nodes[node]
 	if ls.health == nil {
 		return
 	}
-	if snap.FeatureLevel() < featurelevel.Fifth {
-		isNew := func(c *modelv1.NodeCondition) bool { return sickness.OfCondition(c) == sickness.Disk }
-		l.report(ls, slices.DeleteFunc(slices.Clone(ls.health.GetConditions()), isNew), now)
-		return
-	}
 	l.report(ls, ls.health.GetConditions(), now)
-	l.applyLogDiskFault(snap, ls, now)
+	l.applyLogDiskFault(ls, now)
+	l.applyVolumeFindings(snap, node, ls)
 	var tasks []*modelv1.UnresponsiveTask
 	for _, u := range ls.health.GetUnresponsiveTasks() {
 		x, _ := id.FromBytes(u.GetTask()) // a zero id matches no task

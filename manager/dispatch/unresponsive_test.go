@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -56,7 +55,6 @@ func (a *agent) sendAndWait(req *dispatchv1.SessionRequest) {
 func TestANodesOwnUnresponsiveTasksAreStoredWithTheTimeOfTheFirstReport(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
-		r.raiseLevel(featurelevel.Fifth)
 		r.service()
 		own, foreign := r.task(10, 1).GetId(), r.task(11, 2).GetId()
 		a := follower.open(ctx, t, 1, opening(1))
@@ -77,7 +75,7 @@ func TestANodesOwnUnresponsiveTasksAreStoredWithTheTimeOfTheFirstReport(t *testi
 	})
 }
 
-func TestSicknessAndUnreachableRegistriesAreStoredFromTheFifthFeatureLevelOn(t *testing.T) {
+func TestSicknessAndUnreachableRegistriesAreStored(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, _, follower *manager) {
 		r.service()
@@ -87,26 +85,19 @@ func TestSicknessAndUnreachableRegistriesAreStoredFromTheFifthFeatureLevelOn(t *
 			UnresponsiveTasks: []*modelv1.UnresponsiveTask{{Task: r.task(10, 1).GetId()}},
 		}
 		a := follower.open(ctx, t, 1, first)
-		for _, tt := range []struct {
-			level             uint32
-			conditions, tasks int
-			unreachable       bool
-		}{{featurelevel.Fourth, 1, 0, false}, {featurelevel.Fifth, 2, 1, true}} {
-			r.raiseLevel(tt.level)
-			task := r.task(20+byte(tt.level), 1).GetId()
-			a.sendAndWait(&dispatchv1.SessionRequest{Reports: &dispatchv1.Reports{Sequence: beat, Reports: []*dispatchv1.TaskReport{
-				{Task: task, Status: &modelv1.TaskStatus{State: taskstate.Rejected, Error: "no answer", RegistryUnreachable: true}},
-			}}})
-			for range 12 {
-				beat++
-				a.sendAndWait(&dispatchv1.SessionRequest{Heartbeat: beat})
-			}
-			if got := r.Snapshot().Node(nodeN(1)).GetStatus(); len(got.GetConditions()) != tt.conditions || len(got.GetUnresponsiveTasks()) != tt.tasks {
-				t.Errorf("node status %v, want %+v", got, tt)
-			}
-			if got := r.Snapshot().Task(id.ID(task)).InSlot(); got.Observed != taskstate.Rejected || got.RegistryUnreachable != tt.unreachable {
-				t.Errorf("task is %v, registry unreachable: %v; want a rejection and %+v", got.Observed, got.RegistryUnreachable, tt)
-			}
+		task := r.task(20, 1).GetId()
+		a.sendAndWait(&dispatchv1.SessionRequest{Reports: &dispatchv1.Reports{Sequence: beat, Reports: []*dispatchv1.TaskReport{
+			{Task: task, Status: &modelv1.TaskStatus{State: taskstate.Rejected, Error: "no answer", RegistryUnreachable: true}},
+		}}})
+		for range 12 {
+			beat++
+			a.sendAndWait(&dispatchv1.SessionRequest{Heartbeat: beat, Applied: r.Snapshot().Index()})
+		}
+		if got := r.Snapshot().Node(nodeN(1)).GetStatus(); len(got.GetConditions()) != 2 || len(got.GetUnresponsiveTasks()) != 1 {
+			t.Errorf("node status %v, want two conditions and a task", got)
+		}
+		if got := r.Snapshot().Task(id.ID(task)).InSlot(); got.Observed != taskstate.Rejected || !got.RegistryUnreachable {
+			t.Errorf("task is %v, registry unreachable: %v; want a rejection by an unreachable registry", got.Observed, got.RegistryUnreachable)
 		}
 	})
 }

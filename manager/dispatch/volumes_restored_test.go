@@ -15,7 +15,7 @@ func TestAfterARestoreAnUnchangedDescriptionIsWritten(t *testing.T) {
 	t.Parallel()
 	r := newReplica(t)
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: nodeN(100).Bytes(), History: nodeN(102).Bytes(), FeatureLevel: featurelevel.Second,
+		Id: nodeN(100).Bytes(), History: nodeN(102).Bytes(), FeatureLevel: featurelevel.Floor,
 	}}})
 	agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
 	c, err := agg.connect(nodeN(1))

@@ -3,7 +3,6 @@ package dispatch
 import (
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -26,9 +25,7 @@ func witnessState(snap *store.Snapshot, n *modelv1.Node, member *modelv1.Member)
 		if node, err := id.FromBytes(m.GetNode()); err == nil {
 			of := snap.Node(node)
 			peer.Generation = oldestGeneration(of, snap.Now())
-			if featurelevel.OfNode(n.GetDescription()) >= featurelevel.Third { // older agents would store the state again and again
-				peer.Keys = keysSince(of, peer.GetGeneration())
-			}
+			peer.Keys = keysSince(of, peer.GetGeneration())
 		}
 		out.Members = append(out.Members, peer)
 	}

@@ -30,7 +30,6 @@ type world struct{ *controltest.World }
 
 func newWorld(t *testing.T) world {
 	w := world{controltest.NewWorld(t, 2)}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 	w.report(1)
 	w.report(2)
 	w.answerProbes(map[byte]string{2: ""})
@@ -43,7 +42,7 @@ func (w world) report(n byte, held ...string) {
 		Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: fmt.Sprintf("192.0.2.20%d:4000", n)},
 		Description: &modelv1.NodeDescription{
 			Hostname: fmt.Sprint("dev0", n), Address: fmt.Sprint("192.0.2.", n), DataAddress: fmt.Sprint("192.0.2.10", n),
-			FeatureLevel: featurelevel.Fifth, Subnets: []string{"192.0.2.0/24"}, FloatingAddresses: held,
+			FeatureLevel: featurelevel.Floor, Subnets: []string{"192.0.2.0/24"}, FloatingAddresses: held,
 		},
 	}}})
 }
@@ -121,13 +120,11 @@ func TestAnAddressThatCannotWorkIsRefused(t *testing.T) {
 	w.answerProbes(nil)
 	w.must(w.add(address + ",announce=false"))
 	w.WantRefusal(w.add(address), errdefs.IsFailedPrecondition, "the probe on dev01 failed", "ctl explain dev01")
-	w.WantRefusal(world{controltest.NewWorld(t, 1)}.add(address), errdefs.IsFailedPrecondition, "needs feature level 5", "")
 }
 
 func TestANewSwarmWaitsForTheSubnetsOfItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := world{controltest.NewWorld(t, 1)}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		w.answerProbes(map[byte]string{1: ""})
 		w.WantRefusal(w.add(address), errdefs.IsFailedPrecondition, "no node can announce it", "subnet")
 		added := make(chan error)

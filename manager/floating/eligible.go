@@ -59,8 +59,8 @@ func membershipObstacle(n *modelv1.Node) string {
 
 // agentObstacle returns an obstacle that ends with an upgrade or a repair.
 func agentObstacle(n *modelv1.Node) string {
-	switch d := n.GetDescription(); {
-	case featurelevel.OfNode(d) < featurelevel.Fifth:
+	switch {
+	case !featurelevel.HasSupportedAgent(n):
 		return "older version"
 	case nodefault.Has(n, nodefault.NetworkUnavailable):
 		return "network fault"

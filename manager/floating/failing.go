@@ -3,7 +3,6 @@ package floating
 import (
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
@@ -13,14 +12,11 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// FailingAddresses returns the addresses that lack a holder, or at which a holder refuses a limited port, or a host port of a service with running tasks.
-//
-// Ports count only from feature level 6. Below that level no node forwards them, and the state does not show whether a refused port
-// has ever been served.
+// FailingAddresses returns the addresses that lack a holder, or at which a holder refuses a host port of a service with running tasks.
 func FailingAddresses(snap *store.Snapshot) (failing []string) {
 	addresses := snap.Cluster().GetFloatingAddresses()
 	var publishers []Publisher
-	if slices.ContainsFunc(addresses, floatingspec.IsAnnounced) && snap.FeatureLevel() >= featurelevel.Sixth {
+	if slices.ContainsFunc(addresses, floatingspec.IsAnnounced) {
 		for svc := range snap.Services() {
 			if p := PublisherOf(snap, svc); len(p.Revisions) > 0 && !svc.GetRemoving() {
 				publishers = append(publishers, p)
@@ -43,11 +39,6 @@ func LacksHolder(snap *store.Snapshot, a *modelv1.FloatingAddress) bool {
 func refusesAnyPort(snap *store.Snapshot, a *modelv1.FloatingAddress, publishers []Publisher) bool {
 	decision := HostPortsOf(snap, a)
 	for _, holder := range floatingspec.Holders(snap.Nodes(), a.GetAddress()) {
-		for svc := range snap.Services() {
-			if floatingspec.IsAnnounced(a) && len(decision.RefusedAsLimited(holder, svc)) > 0 {
-				return true
-			}
-		}
 		for _, p := range publishers {
 			for _, r := range p.Revisions {
 				if decision.Reach(p.Service, r) == Forwarded && len(decision.Refused(holder, p, r.GetTemplate().GetHostPorts())) > 0 {
@@ -57,16 +48,6 @@ func refusesAnyPort(snap *store.Snapshot, a *modelv1.FloatingAddress, publishers
 		}
 	}
 	return false
-}
-
-// RefusedAsLimited returns the limited ports of a service that the address should serve, if its holder has an older version.
-func (h *HostPorts) RefusedAsLimited(holder *modelv1.Node, svc *modelv1.Service) []*modelv1.PublishedPort {
-	if svc.GetRemoving() || !featurelevel.HasOlderAgent(holder, featurelevel.Sixth) {
-		return nil
-	}
-	x := id.ID(svc.GetId())
-	_, limited := portspec.SplitLimited(slices.Concat(svc.GetSpec().GetPorts(), h.Forwarded(x, h.snap.Revision(x, svc.GetTarget()))))
-	return slices.DeleteFunc(limited, portspec.IsLoopbackOnly)
 }
 
 // A Publisher is a service with what can answer at its host ports.
@@ -115,19 +96,9 @@ func (h *HostPorts) Refused(holder *modelv1.Node, p Publisher, ports []*modelv1.
 	if len(p.Running) == 0 {
 		return nil
 	}
-	isOnHolder := func(t *store.Task) bool { return t.Node == id.ID(holder.GetId()) }
-	reachesTask := Forwards(h.snap, holder) && h.Accepts(p) || slices.ContainsFunc(p.Running, isOnHolder)
 	return slices.DeleteFunc(slices.Clone(ports), func(port *modelv1.PublishedPort) bool {
-		if len(h.Rivals(p.Service, portspec.Of(port))) > 0 {
-			return h.runsTaskWithPort(holder, portspec.Of(port))
-		}
-		return reachesTask
+		return len(h.Rivals(p.Service, portspec.Of(port))) == 0 || h.runsTaskWithPort(holder, portspec.Of(port))
 	})
-}
-
-// Accepts reports whether a running task of a service is on a node that accepts forwarded connections.
-func (h *HostPorts) Accepts(p Publisher) bool {
-	return slices.ContainsFunc(p.Running, func(t *store.Task) bool { return Forwards(h.snap, h.snap.Node(t.Node)) })
 }
 
 // runsTaskWithPort reports whether a node has a running task of any service with a host port.

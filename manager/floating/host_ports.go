@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/schedule"
@@ -123,15 +122,9 @@ func (h *HostPorts) Forwarded(service id.ID, r *modelv1.Revision) []*modelv1.Pub
 	return slices.DeleteFunc(slices.Clone(all), func(p *modelv1.PublishedPort) bool { return len(h.Rivals(service, portspec.Of(p))) > 0 })
 }
 
-// Forwards reports whether a node takes part in the forwarding of host ports. An older agent neither sends such connections nor
-// accepts them, and an older manager does not tell its agents about them.
-func Forwards(snap *store.Snapshot, n *modelv1.Node) bool {
-	return min(snap.FeatureLevel(), featurelevel.OfNode(n.GetDescription())) >= featurelevel.Sixth
-}
-
 // ForwardsTo reports whether a floating address forwards a host port to the tasks of a revision.
 func ForwardsTo(snap *store.Snapshot, service id.ID, r *modelv1.Revision) bool {
-	if snap.FeatureLevel() < featurelevel.Sixth || len(r.GetTemplate().GetHostPorts()) == 0 {
+	if len(r.GetTemplate().GetHostPorts()) == 0 {
 		return false
 	}
 	return slices.ContainsFunc(snap.Cluster().GetFloatingAddresses(), func(a *modelv1.FloatingAddress) bool {

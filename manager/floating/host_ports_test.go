@@ -36,10 +36,10 @@ func (w world) putTeam(name string, constraints ...string) {
 }
 
 // describe changes what node n reports.
-func (w world) describe(n byte, level uint32, subnet string, held ...string) {
+func (w world) describe(n byte, subnet string, held ...string) {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: swarmtest.Num(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
-		Description: &modelv1.NodeDescription{Hostname: fmt.Sprint("dev0", n), FeatureLevel: level, Subnets: []string{subnet}, FloatingAddresses: held},
+		Description: &modelv1.NodeDescription{Hostname: fmt.Sprint("dev0", n), FeatureLevel: featurelevel.Floor, Subnets: []string{subnet}, FloatingAddresses: held},
 	}}})
 }
 
@@ -68,7 +68,7 @@ func TestAnAddressForwardsAHostPortOnlyToAServiceThatMayRunOnAHolder(t *testing.
 	} {
 		w := newWorld(t)
 		w.Node(3, modelv1.Role_ROLE_WORKER)
-		w.describe(3, featurelevel.Fifth, "10.7.0.0/24")
+		w.describe(3, "10.7.0.0/24")
 		w.MarkDown(1, 1) // the health of a node has no influence
 		ids := map[string]id.ID{}
 		for service, constraints := range c.services {
@@ -125,16 +125,7 @@ func TestExplainTellsWhatAnAddressDoesWithHostPorts(t *testing.T) {
 	w.wantExplanation(address, "port 80 of service admin is closed\n  the constraints of the service do not allow")
 	w.wantExplanation(address, "port 80 of service hostnet is closed\n  the service uses the network of the hosts")
 	w.wantExplanation(address, "port 80 of service proxy is refused, because the service has no running task")
-	const opens = "port 80 of service proxy is not forwarded yet, but will be served at feature level 6"
-	w.wantExplanation(address, opens)
 	w.Task(20, proxy, 1, 2, taskstate.Running)
-	const stranded = "port 80 of service proxy is refused, because the holder dev01 has no running task\n  forwarding needs feature level 6"
-	w.wantExplanation(address, stranded)
-	w.wantExplanation(address, opens)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-	w.describe(1, featurelevel.Sixth, "192.0.2.0/24", address)
-	w.wantExplanation(proxy.String(), stranded) // the node of the task is older
-	w.describe(2, featurelevel.Sixth, "192.0.2.0/24")
 	w.wantExplanation(address, "port 80 of service proxy is served, also through nodes without a task")
 	if got := w.FormatAnswer(proxy.String()); strings.Contains(got, "port 80") {
 		t.Errorf("got %q, want no finding about a port that works", got)
@@ -152,4 +143,14 @@ func TestExplainTellsWhatAnAddressDoesWithHostPorts(t *testing.T) {
 	if got := w.FormatAnswer(address); strings.Contains(got, "port 80") {
 		t.Errorf("got %q, want no finding about a port at an unannounced address", got)
 	}
+}
+
+func TestBelowTheFloorExplainNamesThePortsThatTheRiseOpens(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.add(address))
+	w.report(1, address)
+	w.Task(20, w.publish("proxy", "node.hostname==dev02"), 1, 2, taskstate.Running)
+	w.ReopenBelowFloor(featurelevel.Floor - 1)
+	w.wantExplanation(address, "port 80 of service proxy is not forwarded yet, but will be served at feature level 6")
 }

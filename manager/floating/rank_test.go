@@ -26,7 +26,7 @@ var traits = map[string]func(*modelv1.Node){
 	"cut":      func(n *modelv1.Node) { n.Status.DataPathFault = &modelv1.DataPathFault{Unreachable: true} },
 	"drained":  func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN },
 	"pending":  func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_PENDING },
-	"old":      func(n *modelv1.Node) { n.Description.FeatureLevel = featurelevel.Fourth },
+	"old":      func(n *modelv1.Node) { n.Description.FeatureLevel = featurelevel.Floor - 1 },
 	"faulty":   func(n *modelv1.Node) { n.Description.NetworkFault = "no nftables" },
 	"remote":   func(n *modelv1.Node) { n.Description.Subnets = []string{"198.51.100.0/24"} },
 	"owner":    func(n *modelv1.Node) { n.Description.DataAddress = address },
@@ -42,7 +42,7 @@ func nodesWith(words string) iter.Seq[*modelv1.Node] {
 	for i, word := range strings.Fields(words) {
 		n := &modelv1.Node{
 			Id: []byte{byte('a' + i)}, Spec: &modelv1.NodeSpec{}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
-			Description: &modelv1.NodeDescription{FeatureLevel: featurelevel.Fifth, Subnets: []string{"fd00::/64", "192.0.2.0/24"}},
+			Description: &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor, Subnets: []string{"fd00::/64", "192.0.2.0/24"}},
 		}
 		for name := range strings.SplitSeq(word, "+") {
 			traits[name](n)

@@ -77,7 +77,7 @@ func signable(tx *store.Tx, record *modelv1.Certificate) bool {
 // current one has been replaced. The node's previous certificate stays in the record.
 func reissueCertificate(tx *store.Tx, n *modelv1.Node, prepare authority.Prepare) (*modelv1.Certificate, error) {
 	was := n.GetCurrent()
-	record, err := prepare(idOf(n.GetId()), was.GetRole(), was.GetGeneration()+1, time.Now())
+	record, err := prepare(id.Of(n.GetId()), was.GetRole(), was.GetGeneration()+1, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func errSuperseded(who ca.Identity) error {
 }
 
 func errRevoked(n *modelv1.Node) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "the certificates of node %s were revoked at %s", idOf(n.GetId()),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "the certificates of node %s were revoked at %s", id.Of(n.GetId()),
 		time.Unix(0, n.GetRevokedAt()).UTC().Format(time.RFC3339)),
 		`approve its request for a new certificate with "ctl node accept", or leave and join again: "ctl swarm leave --force", then "ctl swarm join"`)
 }

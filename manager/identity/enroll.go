@@ -82,7 +82,7 @@ func pendingUntil(n *modelv1.Node) int64 { return n.GetMeta().GetCreatedAt() + i
 // the node has another certificate now. The token may have ended since, because that
 // enrollment already counted it.
 func checkSameEnrollment(tx *store.Tx, n *modelv1.Node, e authority.EnrollRequest) error {
-	node, role := idOf(n.GetId()), e.Role
+	node, role := id.Of(n.GetId()), e.Role
 	if role == 0 {
 		t, err := presentedToken(tx, n, e)
 		if err != nil {
@@ -193,12 +193,4 @@ func newNode(node id.ID, e authority.EnrollRequest, t *modelv1.JoinToken) *model
 		n.Membership, n.Status.Message = pending, "waits for approval"
 	}
 	return n
-}
-
-func idOf(b []byte) id.ID {
-	x, err := id.FromBytes(b)
-	if err != nil {
-		return id.ID{} // apply rejects such ids
-	}
-	return x
 }

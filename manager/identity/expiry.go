@@ -138,7 +138,7 @@ func endTokens(tx *store.Tx, at time.Time) error {
 		}
 	}
 	slices.SortFunc(ended, func(a, b *modelv1.JoinToken) int {
-		return cmp.Or(cmp.Compare(a.GetEndedAt(), b.GetEndedAt()), id.Compare(idOf(a.GetId()), idOf(b.GetId())))
+		return cmp.Or(cmp.Compare(a.GetEndedAt(), b.GetEndedAt()), id.Compare(id.Of(a.GetId()), id.Of(b.GetId())))
 	})
 	for i, t := range ended {
 		if len(ended)-i <= maxEnded && at.UnixNano() < t.GetEndedAt()+int64(TokensKept) {

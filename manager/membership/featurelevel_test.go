@@ -76,7 +76,7 @@ func TestTheLevelIsRaisedADayAfterTheLastManagerWasUpgraded(t *testing.T) {
 
 func TestAnOperatorRaisesTheLevelAtOnce(t *testing.T) {
 	t.Parallel()
-	for old := featurelevel.First; old < version.FeatureLevel; old++ {
+	for old := featurelevel.Floor; old < version.FeatureLevel; old++ {
 		f := upgradable(t, old)
 		if level, unchanged, err := f.RaiseFeatureLevel(t.Context()); level != old || !unchanged || err != nil {
 			t.Errorf("before the upgrade: level %d, unchanged %v, %v; want %d, unchanged", level, unchanged, err, old)

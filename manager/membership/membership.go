@@ -23,7 +23,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
 	"github.com/skep-project/skep/internal/phrase"
@@ -254,9 +253,9 @@ func (s *Server) Ready(ctx context.Context, req *raftv1.ReadyRequest) (*raftv1.R
 }
 
 // levelOf returns the feature level of a new manager, or an error if it is lower than the
-// cluster's. The first release sends no hello with Ready.
+// cluster's.
 func levelOf(snap *store.Snapshot, hello *rpcv1.Hello) (uint32, error) {
-	has, needs := max(hello.GetFeatureLevel(), featurelevel.First), snap.FeatureLevel()
+	has, needs := max(hello.GetFeatureLevel(), 1), snap.FeatureLevel() // a hello without a level has the first one
 	if has < needs {
 		return 0, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "join the managers: version %s supports feature levels up to %d, the swarm uses level %d",
 			hello.GetVersion(), has, needs), "install the version that the other managers run")

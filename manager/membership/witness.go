@@ -9,7 +9,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
@@ -29,7 +28,7 @@ func (s *Server) witnessNode(ctx context.Context, req *raftv1.ReadyRequest) (*mo
 	switch {
 	case n == nil:
 		return nil, rpc.Errorf(errdefs.ErrNotFound, "join as the witness: node %s", caller.Node)
-	case !isWitnessNode(n) || snap.FeatureLevel() < featurelevel.Second:
+	case !isWitnessNode(n):
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "join as the witness: node %s is not to be the witness", caller.Node),
 			fmt.Sprintf(`run "ctl node promote --witness %s" on a manager`, caller.Node.Short()))
 	case snap.Cluster().GetFips() && !req.GetHello().GetFips():

@@ -39,7 +39,7 @@ type chosenWitness struct {
 // chooseWitness makes a worker the witness if the settings leave the choice to the leader. It keeps
 // the present one unless that is unreachable. The caller holds s.change.
 func (s *Server) chooseWitness(ctx context.Context, snap *store.Snapshot, p groupPlan) {
-	if snap.Cluster().GetSpec().GetWitness() != modelv1.WitnessMode_WITNESS_MODE_AUTO || snap.FeatureLevel() < featurelevel.Second || !p.needsWitness() {
+	if snap.Cluster().GetSpec().GetWitness() != modelv1.WitnessMode_WITNESS_MODE_AUTO || !p.needsWitness() {
 		return
 	}
 	var present *modelv1.Node
@@ -125,7 +125,7 @@ func mayBeWitness(snap *store.Snapshot, n *modelv1.Node) bool {
 		nodefault.Restricting(n, nodefault.OnlyTasksWithData) == nil && !nodefault.Has(n, nodefault.Cloned)
 	stays := n.GetRoleReason() != phrase.ManagerLeft &&
 		n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED
-	isCapable := featurelevel.OfNode(n.GetDescription()) >= featurelevel.Second && (n.GetDescription().GetFips() || !snap.Cluster().GetFips())
+	isCapable := featurelevel.HasSupportedAgent(n) && (n.GetDescription().GetFips() || !snap.Cluster().GetFips())
 	return isWorker && isHealthy && stays && isCapable
 }
 

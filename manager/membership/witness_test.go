@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -19,7 +20,7 @@ import (
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
-// newWitnessFixture returns a fixture at feature level 2 with n managers. They have the nodes and
+// newWitnessFixture returns a fixture at the floor with n managers. They have the nodes and
 // members from 1 up.
 func newWitnessFixture(t *testing.T, managers int) *fixture {
 	t.Helper()
@@ -38,7 +39,7 @@ func (f *fixture) cluster(change func(*modelv1.Cluster)) {
 	if old := f.store.Snapshot().Cluster(); old != nil {
 		c = proto.CloneOf(old)
 	}
-	c.FeatureLevel = 2
+	c.FeatureLevel = featurelevel.Floor
 	change(c)
 	f.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 }
@@ -54,13 +55,13 @@ func (f *fixture) addManager(n byte) {
 
 func (f *fixture) ready(n byte, witness bool) {
 	f.t.Helper()
-	if _, err := f.Ready(asNode(f.t.Context(), n), readyAt2(uint64(n), witness)); err != nil {
+	if _, err := f.Ready(asNode(f.t.Context(), n), readyAtFloor(uint64(n), witness)); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func readyAt2(raftID uint64, witness bool) *raftv1.ReadyRequest {
-	return &raftv1.ReadyRequest{RaftId: raftID, Address: "10.0.0.9:2377", Hello: &rpcv1.Hello{FeatureLevel: 2}, Witness: witness}
+func readyAtFloor(raftID uint64, witness bool) *raftv1.ReadyRequest {
+	return &raftv1.ReadyRequest{RaftId: raftID, Address: "10.0.0.9:2377", Hello: &rpcv1.Hello{FeatureLevel: featurelevel.Floor}, Witness: witness}
 }
 
 func (f *fixture) catchUp() {
@@ -195,7 +196,7 @@ func TestRefusedWitnesses(t *testing.T) {
 		f := newWitnessFixture(t, 2)
 		f.wantWitness(5, true)
 		tt.change(f)
-		_, err := f.Ready(asNode(t.Context(), 5), readyAt2(5, true))
+		_, err := f.Ready(asNode(t.Context(), 5), readyAtFloor(5, true))
 		if !tt.refused(err) || !strings.Contains(err.Error(), tt.want) || rpc.HintOf(err) == "" {
 			t.Errorf("%s as the witness: %v (hint %q), want an error with %q and a hint", tt.name, err, rpc.HintOf(err), tt.want)
 		}
@@ -223,7 +224,7 @@ func TestAFormerManagerBecomesTheWitnessAfterTheKeyWasReplaced(t *testing.T) {
 		{"the managers have dropped them", &modelv1.DataKey{Active: 2, Stale: 1, Settled: true}, holders(2), true},
 	} {
 		f.cluster(func(c *modelv1.Cluster) { c.DataKey, c.KeyHolders = tt.key, tt.holders })
-		_, err := f.Ready(asNode(t.Context(), 5), readyAt2(5, true))
+		_, err := f.Ready(asNode(t.Context(), 5), readyAtFloor(5, true))
 		if (err == nil) != tt.ready || err != nil && !errdefs.IsUnavailable(err) {
 			t.Errorf("%s: ready = %v, want success: %v, or an error of kind Unavailable", tt.name, err, tt.ready)
 		}
@@ -350,6 +351,6 @@ func (f *fixture) readyWorker(n byte) {
 	f.t.Helper()
 	f.node(n, modelv1.Role_ROLE_WORKER)
 	f.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
-		Node: nodeN(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}, Description: &modelv1.NodeDescription{FeatureLevel: 2},
+		Node: nodeN(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}, Description: &modelv1.NodeDescription{FeatureLevel: featurelevel.Floor},
 	}}})
 }

@@ -5,18 +5,17 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 )
 
-// StartAddressCheck makes the nodes check the addresses of each other's containers, as soon as all agents pass connections on
-// in a way that the check accepts. It stays on, so that a compromised node cannot end it by reporting an old version.
+// StartAddressCheck makes the nodes check the addresses of each other's containers. Only this function turns the check on
+// in a swarm that was created without it.
 func StartAddressCheck(ctx context.Context, db *store.DB) error {
-	if !addressCheckIsDue(db.Store().Snapshot()) {
+	if db.Snapshot().Cluster().GetChecksAddresses() {
 		return nil
 	}
 	_, err := db.Update(ctx, nil, func(tx *store.Tx) error {
-		if !addressCheckIsDue(tx.Base()) {
+		if tx.Cluster().GetChecksAddresses() {
 			return nil
 		}
 		c := proto.CloneOf(tx.Cluster())
@@ -24,16 +23,4 @@ func StartAddressCheck(ctx context.Context, db *store.DB) error {
 		return tx.PutCluster(c)
 	})
 	return err
-}
-
-func addressCheckIsDue(snap *store.Snapshot) bool {
-	if snap.Cluster().GetChecksAddresses() || snap.FeatureLevel() < featurelevel.Fourth {
-		return false
-	}
-	for n := range snap.Nodes() {
-		if featurelevel.HasOlderAgent(n, featurelevel.Fourth) {
-			return false
-		}
-	}
-	return true
 }

@@ -42,18 +42,16 @@ func TestASlotOfAPausedUpdateReturnsIfNoNewProgramHasStarted(t *testing.T) {
 
 func TestANewTaskRemembersTheLastRevisionThatCanHaveRun(t *testing.T) {
 	t.Parallel()
-	keeps := func(s *Situation) { s.KeepsFallback = true }
 	service := svc(1, updating(), tolerant)
 	for want, all := range map[uint64][]handoverCase{1: {
-		{name: "the first one", svc: service, with: keeps, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
-		{name: "after a rejection", svc: service, with: keeps, tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}, want: "1: make r2, stop 2"},
-		{name: "a rejection has used the last attempt", svc: svc(1, updating(), neverRestart), with: keeps, want: "1: hold r2",
+		{name: "the first one", svc: service, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
+		{name: "after a rejection", svc: service, tasks: []Task{newTask(2, 1, firstOfTarget, isRejected)}, want: "1: make r2, stop 2"},
+		{name: "a rejection has used the last attempt", svc: svc(1, updating(), neverRestart), want: "1: hold r2",
 			tasks: []Task{newTask(2, 1, firstOfTarget, revision(3), isRejected)}},
 	}, 0: {
-		{name: "the program must not run again", svc: svc(1, updating(), neverRestart), with: keeps, tasks: []Task{newTask(1, 1, hasCompleted)}, want: "1: hold r2"},
-		{name: "below level 5", svc: service, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
-		{name: "after a failure", svc: service, with: keeps, tasks: []Task{newTask(2, 1, firstOfTarget, hasFailed)}, want: "1: make r2, stop 2"},
-		{name: "after a successor that has started", svc: service, with: keeps, want: "1: hold r2, stop 2",
+		{name: "the program must not run again", svc: svc(1, updating(), neverRestart), tasks: []Task{newTask(1, 1, hasCompleted)}, want: "1: hold r2"},
+		{name: "after a failure", svc: service, tasks: []Task{newTask(2, 1, firstOfTarget, hasFailed)}, want: "1: make r2, stop 2"},
+		{name: "after a successor that has started", svc: service, want: "1: hold r2, stop 2",
 			tasks: []Task{newTask(1, 1), newTask(2, 1, firstOfTarget, overlapping, hasFailed)}},
 	}} {
 		for _, tt := range all {
@@ -62,7 +60,7 @@ func TestANewTaskRemembersTheLastRevisionThatCanHaveRun(t *testing.T) {
 			}
 		}
 	}
-	if got := checkHandover(t, handoverCase{svc: svc(1), with: keeps, want: "1: make r1"}).Slots[0].Memory; got != nil {
+	if got := checkHandover(t, handoverCase{svc: svc(1), want: "1: make r1"}).Slots[0].Memory; got != nil {
 		t.Errorf("a new slot has the memory %v, want none", got)
 	}
 }

@@ -58,11 +58,11 @@ func (p *planner) successorRole(s *plannedSlot) modelv1.TaskRole {
 	switch {
 	case s.anticipates:
 		return roleHeld
-	case s.evacuates && !s.Incumbent.Movable:
+	case s.evacuates && !s.Incumbent.Movable, p.rollout.Role == roleOverlapping:
+		if p.Holds && p.WritesSameVolume != nil && s.Incumbent != nil && p.WritesSameVolume(s.Incumbent.ID) {
+			return roleHeld
+		}
 		return roleOverlapping
-	case p.rollout.Role != roleOverlapping, !p.Holds, p.CrowdsData == nil, !s.Incumbent.Placed():
-	case p.CrowdsData(s.Incumbent.ID):
-		return roleHeld
 	}
 	return p.rollout.Role
 }
@@ -113,7 +113,7 @@ func (p *planner) stopIncumbent(s *plannedSlot) {
 		return
 	default:
 		p.serving, p.interruptions = p.serving-1, p.interruptions+1
-		old.Interrupted = p.Remembers // older managers do not know the field
+		old.Interrupted = true
 	}
 	if old == s.moved {
 		old.StopReason = cmp.Or(old.StopReason, "moved to balance the nodes")
@@ -195,11 +195,9 @@ func (p *planner) stillNeeded(s *plannedSlot, t *Task) bool {
 
 // create adds a new task to the plan of s. It replaces the task before it in the same role.
 func (p *planner) create(s *plannedSlot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
-	if plan.Create = revision; p.Remembers {
-		plan.Role, plan.Memory = role, p.reader.MemoryFor(&s.Slot, revision)
-		plan.Interrupted = role == roleIncumbent && s.interrupted()
-	}
-	if fallback := s.FallbackFor(revision); fallback != 0 && p.KeepsFallback && !p.finished(s.Incumbent) {
+	plan.Create, plan.Role, plan.Memory = revision, role, p.reader.MemoryFor(&s.Slot, revision)
+	plan.Interrupted = role == roleIncumbent && s.interrupted()
+	if fallback := s.FallbackFor(revision); fallback != 0 && !p.finished(s.Incumbent) {
 		plan.Memory = cmp.Or(plan.Memory, &modelv1.SlotMemory{})
 		plan.Memory.FallbackRevision = fallback
 	}

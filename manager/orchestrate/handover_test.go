@@ -50,7 +50,7 @@ func parallelism(n uint64) func(*modelv1.Service) {
 	return func(s *modelv1.Service) { s.Spec.Update.Parallelism = n }
 }
 
-// A handoverCase is one plan in a swarm at feature level 4.
+// A handoverCase is one plan with held successors.
 type handoverCase struct {
 	name  string
 	svc   *modelv1.Service
@@ -74,7 +74,7 @@ func checkHandover(t *testing.T, tt handoverCase) Result {
 	if tt.nodes == nil {
 		tt.nodes = nodes()
 	}
-	s := Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true, RestoredIndex: tt.restored,
+	s := Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Holds: true, RestoredIndex: tt.restored,
 		Prospect: func(_ id.ID, revision uint64) Prospect {
 			return cmp.Or([]Prospect{tt.prospect, tt.target}[revision-1], HasNode)
 		}, Leaving: func(id.ID) Prospect { return tt.leaving }}
@@ -243,7 +243,7 @@ func TestAScaleDownLeavesAnEvenSpread(t *testing.T) {
 
 func TestAGlobalSlotIsInterruptedAtItsReleaseOnANodeThatRefusesItsOldRevision(t *testing.T) {
 	t.Parallel()
-	r := Plan(Situation{Service: svc(0, global, updating()), Nodes: nodes(func(*Node) {}, func(*Node) {}, drain), Now: epoch, Holds: true, Remembers: true,
+	r := Plan(Situation{Service: svc(0, global, updating()), Nodes: nodes(func(*Node) {}, func(*Node) {}, drain), Now: epoch, Holds: true,
 		Tasks: []Task{newTask(1, 0, shutDown, func(t *Task) { t.Interrupted = true }), newTask(2, 0, on(2)), newTask(3, 0, heldSuccessor), newTask(4, 0, heldSuccessor, on(2))},
 		ViolatedConstraint: func(revision uint64, node id.ID) string {
 			if revision == 1 && node == nodeN(1) {

@@ -58,7 +58,7 @@ func drawHistory(t *rapid.T) *history {
 		minAvailable(rapid.Uint64Range(0, replicas-1).Draw(t, "minimum"))(s)
 	}
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
-		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, Remembers: true}}
+		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true}}
 	h.Prospect = func(task id.ID, revision uint64) Prospect {
 		if h.faults[revision] == taskstate.Pending || revision == 1 && h.task(task).Kept && !h.task(task).Movable {
 			return NoRoom

@@ -300,7 +300,7 @@ func (p *jobPlanner) endLastRun(state modelv1.JobRunState, message string) {
 		run := servicemode.LastRun(svc)
 		endRun(run, state, message, p.now)
 		for i := range p.slots {
-			if s := &p.slots[i]; p.Remembers && s.wanted && s.state == open && p.skipsNode(s) {
+			if s := &p.slots[i]; s.wanted && s.state == open && p.skipsNode(s) {
 				if run.LeftOut++; run.LeftOut <= maxLeftOutReasons {
 					run.LeftOutReasons = append(run.LeftOutReasons, p.Nodes[s.Node].Name+" "+p.nodeRefusal(p.revision(), s.Node, false))
 				}

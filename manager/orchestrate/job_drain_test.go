@@ -33,7 +33,7 @@ func TestADrainLetsTheTaskOfAJobFinishUntilItsDeadline(t *testing.T) {
 func TestARunNamesTheNodesThatItLeavesOut(t *testing.T) {
 	t.Parallel()
 	j := newJob(0, 0, globalJob)
-	j.Nodes, j.Remembers = nodes(down, pause), true
+	j.Nodes = nodes(down, pause)
 	j.settle(t)
 	j.end(taskstate.Complete, anyTask)
 	j.settle(t)

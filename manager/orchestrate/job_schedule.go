@@ -198,7 +198,7 @@ func (p *jobPlanner) dropOldRuns() {
 		p.editService(func(s *modelv1.Service) {
 			completed := servicemode.LastCompleted(s)
 			s.Job.Runs, s.Job.LastCompleted = s.GetJob().GetRuns()[ended-keep:], nil
-			if p.KeepsLastCompleted && servicemode.LastCompleted(s) == nil {
+			if servicemode.LastCompleted(s) == nil {
 				s.Job.LastCompleted = completed
 			}
 		})

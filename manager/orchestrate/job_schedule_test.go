@@ -159,20 +159,17 @@ func TestOnlyTheLastRunsAreKept(t *testing.T) {
 
 func TestTheLastCompletedRunOutlivesTheKeptRuns(t *testing.T) {
 	t.Parallel()
-	for keeps, want := range map[bool]uint64{true: 1, false: 0} {
-		j := newJob(1, 0, scheduled("0 * * * *", func(s *modelv1.Schedule) { s.Keep = 1 }))
-		j.KeepsLastCompleted = keeps
-		j.Service.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE}
-		for _, end := range []taskstate.State{taskstate.Complete, taskstate.Failed, taskstate.Failed} {
-			j.Now = Plan(j.Situation).Wake
-			j.settle(t)
-			j.end(end, anyTask)
-			j.settle(t)
-		}
-		j.want(t, "after three runs", "3 failed 0", 0)
-		if got := servicemode.LastCompleted(j.Service).GetNumber(); got != want {
-			t.Errorf("the store keeps the field: %v; the last completed run is %d, want %d", keeps, got, want)
-		}
+	j := newJob(1, 0, scheduled("0 * * * *", func(s *modelv1.Schedule) { s.Keep = 1 }))
+	j.Service.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE}
+	for _, end := range []taskstate.State{taskstate.Complete, taskstate.Failed, taskstate.Failed} {
+		j.Now = Plan(j.Situation).Wake
+		j.settle(t)
+		j.end(end, anyTask)
+		j.settle(t)
+	}
+	j.want(t, "after three runs", "3 failed 0", 0)
+	if got := servicemode.LastCompleted(j.Service).GetNumber(); got != 1 {
+		t.Errorf("the last completed run is %d, want 1", got)
 	}
 }
 

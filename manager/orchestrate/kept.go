@@ -28,14 +28,13 @@ func (p *planner) keeps(t *Task) bool {
 }
 
 // replaceKept makes a movable incumbent leave its node, which is Down. All such slots get their successors at once. If the node returns
-// after the successor has got a node, the handover continues like a drain. Otherwise the incumbent stays. It also stays if the successor
-// would start without its local data.
+// after the successor has got a node, the handover continues like a drain. Otherwise the incumbent stays.
 func (p *planner) replaceKept(s *plannedSlot) {
 	switch t := s.Incumbent; {
 	case !t.Runs():
 	case t.Movable:
 		s.evacuates, t.StopReason = true, absence(p.Nodes[t.Node], true)
-	case !t.Leaves() && s.Successor.Placed() && s.Successor.Reason == phrase.ReplacesKept && (!s.Successor.LacksData || s.Successor.Available()):
+	case !t.Leaves() && s.Successor.Placed() && s.Successor.Reason == phrase.ReplacesKept:
 		t.StopReason = "node " + p.Nodes[t.Node].Name + " was down"
 	}
 }
@@ -72,14 +71,11 @@ func (p *planner) countReplacement(s *plannedSlot) {
 
 // outlivesLoss reports whether the successor of s was made for the loss of a node, and would now be worse than none.
 func (p *planner) outlivesLoss(s *plannedSlot) bool {
-	switch old, next := s.Incumbent, s.Successor; {
-	case next.Reason == phrase.AwaitsLoss:
-		isSilentToo := !s.anticipates && !p.Nodes[next.Node].ready()
-		return isSilentToo || old.EndedByItself() // after the return of the node, the restart policy decides
-	case next.LacksData:
-		return old.Live() && !old.Movable && !next.Available()
+	if s.Successor.Reason != phrase.AwaitsLoss {
+		return false
 	}
-	return false
+	isSilentToo := !s.anticipates && !p.Nodes[s.Successor.Node].ready()
+	return isSilentToo || s.Incumbent.EndedByItself() // after the return of the node, the restart policy decides
 }
 
 // markSuccessor stores in the reason of a successor that it belongs to the loss of a node.
@@ -116,7 +112,7 @@ func (p *planner) reusePreparation(s *plannedSlot) {
 	}
 }
 
-// giveUpKept makes the kept incumbent of s a lost one, if another node has or takes its successor. With a pin, that is so
+// giveUpKept makes the kept incumbent of s a lost one, if another node has or takes its successor. With data on the node, that is so
 // only after an update that mounts other volumes.
 func (p *planner) giveUpKept(s *plannedSlot) {
 	if old := s.Incumbent; s.Successor != nil || p.prospect(old, p.successorRevision(s)) == HasNode {

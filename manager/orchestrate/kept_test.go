@@ -51,7 +51,6 @@ func TestAKeptTaskHasItsSlotUntilAnotherNodeHasABetterOne(t *testing.T) {
 }
 
 func isMovable(t *Task)    { t.Kept, t.Movable = true, true }
-func lacksData(t *Task)    { t.LacksData = true }
 func replacesKept(t *Task) { t.Reason = phrase.ReplacesKept }
 
 func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
@@ -66,7 +65,6 @@ func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
 		{name: "its successor gets a mark", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, isPreparing)}, want: "1: mark 3"},
 		{name: "one plan ends it and releases the successor", svc: svc(1), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
 		{name: "also if the successor has taken the last room", svc: svc(1), nodes: lost, prospect: NoRoom, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
-		{name: "or lacks the data of the lost node", svc: svc(1), nodes: lost, tasks: []Task{kept, newTask(3, 1, drainSuccessor, replacesKept, lacksData)}, want: "1: take 3, stop 1"},
 		{name: "or is outdated", svc: svc(1, updating(), proven), nodes: lost, tasks: []Task{kept, ready}, want: "1: take 3, stop 1"},
 		{name: "a paused update does not shorten the wait", svc: svc(1, pausedUpdate), nodes: lost, tasks: []Task{kept, pulls}},
 		{name: "the successor keeps its room against a later task", svc: svc(2), nodes: lost, tasks: []Task{kept, pulls, newTask(4, 2, nowhere)}},
@@ -79,10 +77,8 @@ func TestAMovableTaskHasItsSlotUntilItsSuccessorIsPrepared(t *testing.T) {
 		{name: "and then stops first", svc: svc(1), tasks: []Task{back, ready}, want: "1: stop 1"},
 		{name: "it stays if the successor has no node", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, nowhere)}, want: "1: stop 3"},
 		{name: "or was rejected", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, isRejected)}, want: "1: stop 3"},
-		{name: "or lacks its data", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
-		{name: "also in an update", svc: svc(1, updating()), tasks: []Task{back, newTask(3, 1, heldSuccessor, replacesKept, lacksData)}, want: "1: stop 3"},
-		{name: "a successor without the data takes over from a task that has stopped", svc: svc(1), want: "1: take 3",
-			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, drainSuccessor, replacesKept, lacksData)}},
+		{name: "a successor takes over from a task that has stopped", svc: svc(1), want: "1: take 3",
+			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, drainSuccessor, replacesKept)}},
 		{name: "or has no such reason", svc: svc(1), tasks: []Task{back, newTask(3, 1, drainSuccessor)}, want: "1: stop 3"},
 		{name: "a global task needs no successor", svc: svc(0, global), nodes: nodes(down, pause, pause), tasks: []Task{newTask(1, 0, isKept)}},
 	} {
@@ -96,11 +92,11 @@ func TestATaskThatHasReturnedSaysWhyItStops(t *testing.T) {
 		handoverCase
 		reason string
 	}{
-		{handoverCase{name: "its successor already serves without the data"}, "node dev1 was down"},
+		{handoverCase{name: "its successor already serves"}, "node dev1 was down"},
 		{handoverCase{name: "its node is also drained", nodes: nodes(drainFor(60))}, "node dev1 is drained"},
 	} {
 		tt.svc, tt.want = svc(1, startsFirst), "1: stop 1, take 3"
-		tt.tasks = []Task{newTask(1, 1), newTask(3, 1, evacuation, replacesKept, lacksData)}
+		tt.tasks = []Task{newTask(1, 1), newTask(3, 1, evacuation, replacesKept)}
 		updates := checkHandover(t, tt.handoverCase).Slots[0].Updates
 		if !slices.ContainsFunc(updates, func(u TaskUpdate) bool { return u.Task == taskN(1) && u.Reason == tt.reason }) {
 			t.Errorf("%s: updates %+v, want the reason %q for task 1", tt.name, updates, tt.reason)

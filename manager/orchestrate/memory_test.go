@@ -17,7 +17,7 @@ import (
 type forgetfulSlot struct{ Situation }
 
 func newForgetfulSlot(policy *modelv1.RestartPolicy) *forgetfulSlot {
-	return &forgetfulSlot{Situation{Service: svc(1, restart(policy)), Nodes: nodes(), Now: epoch, Remembers: true,
+	return &forgetfulSlot{Situation{Service: svc(1, restart(policy)), Nodes: nodes(), Now: epoch,
 		Tasks: []Task{newTask(1, 1, func(t *Task) { t.Role = roleIncumbent })}}}
 }
 
@@ -124,7 +124,7 @@ func TestTheLastAttemptIsNeededWhileItsSuccessorLives(t *testing.T) {
 	stillStopping := newTask(2, 1, heldSuccessor, revision(2), desired(taskstate.Shutdown))
 	lastAttempt := newTask(3, 1, heldSuccessor, revision(3), shutDown)
 	incumbent := newTask(1, 1, func(t *Task) { t.Role = roleIncumbent })
-	r := Plan(Situation{Service: svc(1), Nodes: nodes(), Now: epoch, Holds: true, Remembers: true,
+	r := Plan(Situation{Service: svc(1), Nodes: nodes(), Now: epoch, Holds: true,
 		Tasks: []Task{incumbent, stillStopping, lastAttempt, newTask(4, 1, heldSuccessor, revision(3))}})
 	if !slices.Equal(r.Needed, []id.ID{lastAttempt.ID}) {
 		t.Errorf("the needed tasks are %v, want %v, which hides the older attempt", r.Needed, lastAttempt.ID)

@@ -187,7 +187,7 @@ func TestTheLowestNumberOfAvailableTasksInADeparture(t *testing.T) {
 			tt.tasks[i].Role = cmp.Or(tt.tasks[i].Role, roleIncumbent)
 		}
 		tt.departure.Node = nodeN(1)
-		lowest, ok := LowestAvailable(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true}, tt.departure)
+		lowest, ok := LowestAvailable(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Holds: true}, tt.departure)
 		if got := fmt.Sprint(lowest, ok); got != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, got, tt.want)
 		}

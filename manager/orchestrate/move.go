@@ -30,7 +30,7 @@ type move struct {
 // tolerates the failure.
 func (p *planner) advanceMoves() {
 	moves := p.findMoves()
-	halted := p.rollout.Paused || p.tooManyFailures() != nil // leaders of feature level 2 pause after a failure
+	halted := p.rollout.Paused || p.tooManyFailures() != nil // stored moves of an earlier version can be paused
 	var failure *Task
 	moved, ended, last := 0, true, int64(0)
 	p.result.Nodes = make(map[uint64]id.ID, len(moves))

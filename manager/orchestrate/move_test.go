@@ -61,7 +61,7 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 	}{
 		{name: "the moved task stops", svc: moving(), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: stop 1"},
 		{name: "then it gets a successor", svc: moving(), tasks: []Task{newTask(1, 1, ended), newTask(2, 2)}, want: "1: make r1"},
-		{name: "start-first creates the successor", svc: moving(startFirst), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: make r1"},
+		{name: "start-first creates the successor", svc: moving(startFirst), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: overlap r1"},
 		{name: "start-first then stops the moved task", svc: moving(startFirst), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "a change to stop-first ends the moved task and its waiting successor", svc: moving(), want: "1: stop 1, stop 3",
 			tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, createdDuringUpdate, nowhere)}},
@@ -98,7 +98,7 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		{name: "a move that an earlier version has paused ends after its task has returned", svc: pausedMove("update paused: task x failed"),
 			message: "0 of 1 tasks moved: task " + taskN(3).String() + " failed", state: modelv1.UpdateState_UPDATE_STATE_COMPLETED,
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)}},
-		{name: "a task of an earlier revision in another slot stays, and delays nothing", svc: moving(startFirst), want: "1: make r1",
+		{name: "a task of an earlier revision in another slot stays, and delays nothing", svc: moving(startFirst), want: "1: overlap r1",
 			tasks: []Task{newTask(1, 1), newTask(2, 2, revision(7))}},
 		{name: "another failed task delays the move", svc: moving(), want: "2: make r1, stop 4",
 			tasks: []Task{newTask(1, 1), newTask(4, 2, createdDuringUpdate, observed(taskstate.Failed))}},
@@ -118,7 +118,7 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		for i := range tt.tasks {
 			tt.tasks[i].CreatedIndex = uint64(i) // the oldest task comes first
 		}
-		got := planAtBothLevels(t, Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Accepts: func(_ uint64, node id.ID) bool { return !tt.refused && node == nodeN(3) }})
+		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Accepts: func(_ uint64, node id.ID) bool { return !tt.refused && node == nodeN(3) }})
 		if s := show(got); sorted(s) != sorted(tt.want) || got.Service.GetUpdate().GetState() != tt.state || len(got.Service.GetMoves()) > 0 {
 			t.Errorf("%s: plan %q, update %v with %d moves; want %q, %v", tt.name, s, got.Service.GetUpdate(), len(got.Service.GetMoves()), tt.want, tt.state)
 		}
@@ -220,7 +220,7 @@ func drawMoves(t *rapid.T) Situation {
 	s := Situation{Nodes: nodes(), Now: epoch, Service: svc(uint64(replicas), func(s *modelv1.Service) {
 		s.Previous, s.Spec.Update, s.Spec.Restart, s.Spec.Exclusive = 7, spec.GetUpdate(), spec.GetRestart(), spec.GetExclusive()
 	})}
-	s.Remembers, s.Holds = drawLevel(t)
+	s.Holds = rapid.Bool().Draw(t, "holds")
 	var moves []*modelv1.TaskMove
 	for n := 1; n <= replicas; n++ {
 		s.Tasks = append(s.Tasks, newTask(n, uint64(n), func(t *Task) { t.MayRun = spec.GetExclusive() }))

@@ -35,7 +35,7 @@ func TestOnlyANewOneOffJobGetsATask(t *testing.T) {
 			Service: &modelv1.Service{Current: 1, Target: 1, OneOff: &modelv1.OneOff{DeadlineAt: 100},
 				Spec: &modelv1.ServiceSpec{Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}}},
 			Tasks: []Task{{ID: id.New(), Node: node.ID, Revision: 1, Slot: 1, Run: 1, Role: roleIncumbent, Desired: taskstate.Running, Observed: taskstate.Assigned}},
-			Nodes: map[id.ID]Node{node.ID: node}, Now: time.Unix(0, 2), Remembers: true,
+			Nodes: map[id.ID]Node{node.ID: node}, Now: time.Unix(0, 2),
 		}
 		StartRun(s.Service, 0, 1)
 		tt.change(&s, &s.Tasks[0])

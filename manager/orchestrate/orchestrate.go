@@ -73,7 +73,7 @@ type SlotPlan struct {
 	Updates []TaskUpdate
 	// Create is the revision of the new task; 0 creates none.
 	Create uint64
-	// Role, Memory and Interrupted are those of the new task. They are zero unless the situation has Remembers.
+	// Role, Memory and Interrupted are those of the new task.
 	Role        modelv1.TaskRole
 	Memory      *modelv1.SlotMemory
 	Interrupted bool

@@ -143,6 +143,7 @@ func full(n *Node)    { n.Condition = "has a full disk" }
 
 func TestPlan(t *testing.T) {
 	t.Parallel()
+	const proven = modelv1.UpdateState_UPDATE_STATE_UPDATING // the plan stores that a new task has passed its monitoring
 	onFailure := &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE, Delay: 5 * second}
 	none := &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE}
 	twice := &modelv1.RestartPolicy{Delay: 5 * second, MaxAttempts: 2}
@@ -212,21 +213,21 @@ func TestPlan(t *testing.T) {
 		{name: "update waits until the old task has ended", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, desired(taskstate.Shutdown)), newTask(2, 2)}},
 		{name: "update creates the new task", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, desired(taskstate.Shutdown), observed(taskstate.Shutdown)), newTask(2, 2)}, want: "1: make r2"},
 		{name: "update waits until the new task runs", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate, observed(taskstate.Preparing)), newTask(2, 2)}},
-		{name: "update continues with the next slot", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2"},
-		{name: "update waits for the delay", svc: svc(2, updating(func(c *modelv1.UpdateConfig) { c.Delay = 30 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, wake: 10},
+		{name: "update continues with the next slot", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2", state: proven},
+		{name: "update waits for the delay", svc: svc(2, updating(func(c *modelv1.UpdateConfig) { c.Delay = 30 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, wake: 10, state: proven},
 		{name: "monitored update waits for the monitoring period", svc: svc(2, updating(monitored(30))), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, wake: 10},
-		{name: "update waits for the longer of delay and monitoring period", svc: svc(2, updating(monitored(15), func(c *modelv1.UpdateConfig) { c.Delay = 20 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2"},
+		{name: "update waits for the longer of delay and monitoring period", svc: svc(2, updating(monitored(15), func(c *modelv1.UpdateConfig) { c.Delay = 20 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2", state: proven},
 		{name: "update with failure action continue does not wait for monitoring", svc: svc(2, updating(monitored(30), action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))),
 			tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2", wake: 10},
 		{name: "slot on a node with a condition is updated last", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}, nodes: nodes(full), want: "2: stop 2"},
-		{name: "slot on a node with a condition is updated", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, revision(2), createdDuringUpdate, on(2))}, nodes: nodes(full), want: "1: stop 1"},
+		{name: "slot on a node with a condition is updated", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, revision(2), createdDuringUpdate, on(2))}, nodes: nodes(full), want: "1: stop 1", state: proven},
 		{name: "stopping task on a node with a condition does not delay other nodes", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, desired(taskstate.Shutdown)), newTask(2, 2, on(2))}, nodes: nodes(full), want: "2: stop 2"},
 		{name: "stopping task on a node with a condition delays slots on such nodes", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, desired(taskstate.Shutdown)), newTask(2, 2)}, nodes: nodes(full)},
 		{name: "slot without a running task is updated first", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, observed(taskstate.Preparing))}, want: "2: stop 2"},
 		{name: "pending task is updated last, without waiting", svc: svc(2, updating(func(c *modelv1.UpdateConfig) { c.Parallelism = 2 })),
 			tasks: []Task{newTask(1, 1, nowhere), newTask(2, 2)}, want: "1: stop 1, make r2; 2: stop 2"},
 		{name: "parallelism 0 updates all slots together", svc: svc(3, updating(func(c *modelv1.UpdateConfig) { c.Parallelism = 0 })), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 3)}, want: "1: stop 1; 2: stop 2; 3: stop 3"},
-		{name: "start-first creates the new task", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: make r2"},
+		{name: "start-first creates the new task", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: overlap r2"},
 		{name: "start-first keeps the old task until the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
 		{name: "start-first keeps the old task while the new one has no node", svc: svc(1, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, nowhere)}},
 		{name: "a change to stop-first ends the waiting new tasks, and old ones up to the parallelism", svc: svc(2, updating()), want: "1: stop 1, stop 3; 2: stop 4", tasks: []Task{
@@ -240,7 +241,7 @@ func TestPlan(t *testing.T) {
 		{name: "start-first stops the old task when the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "last task is monitored", svc: svc(1, updating(func(c *modelv1.UpdateConfig) { c.Monitor = 30 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, wake: 10},
 		{name: "update completes after the monitoring period", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
-		{name: "update completes after surplus slots are removed", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: remove 2"},
+		{name: "update completes after surplus slots are removed", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: remove 2", state: proven},
 		{name: "start-first update completes after the old task is stopped", svc: svc(1, updating(startFirst)), nodes: nodes(nil, down),
 			tasks: []Task{newTask(1, 1, on(2)), newTask(2, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "start-first update waits for another attempt after a failure", svc: svc(1, updating(startFirst, action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))), tasks: []Task{newTask(1, 1),
@@ -268,9 +269,9 @@ func TestPlan(t *testing.T) {
 		{name: "continued update does not wait for the restart delay", svc: svc(1, restart(&modelv1.RestartPolicy{Delay: 100 * second}), updating()),
 			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Failed), observedAgo(61))}, want: "1: make r2, stop 1"},
 		{name: "continued start-first update begins where the new task failed before the pause", svc: svc(2, restart(none), updating(startFirst)),
-			tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), observed(taskstate.Failed))}, want: "1: make r2, stop 3"},
+			tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), observed(taskstate.Failed))}, want: "1: overlap r2, stop 3"},
 		{name: "continued update leaves a new task that completed before the pause", svc: svc(2, restart(onFailure), updating()),
-			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Complete)), newTask(2, 2)}, want: "2: stop 2"},
+			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Complete)), newTask(2, 2)}, want: "2: stop 2", state: proven},
 		{name: "completed task is updated like others", svc: svc(1, restart(onFailure), updating()), tasks: []Task{newTask(1, 1, observed(taskstate.Complete))}, want: "1: make r2, stop 1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -279,7 +280,7 @@ func TestPlan(t *testing.T) {
 				tt.nodes = nodes()
 			}
 			before := proto.CloneOf(tt.svc)
-			got := planAtBothLevels(t, Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch})
+			got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch})
 			if s := show(got); sorted(s) != sorted(tt.want) {
 				t.Errorf("plan %q, want %q", s, tt.want)
 			}
@@ -298,18 +299,6 @@ func TestPlan(t *testing.T) {
 			}
 		})
 	}
-}
-
-// planAtBothLevels returns the plan below feature level 4. Without preparation, that level must start and stop the same tasks.
-func planAtBothLevels(t *testing.T, s Situation) Result {
-	t.Helper()
-	current := s
-	current.Tasks, current.Remembers = slices.Clone(s.Tasks), true
-	r := Plan(s)
-	if got := strings.ReplaceAll(show(Plan(current)), "overlap", "make"); got != show(r) {
-		t.Errorf("plan %q at feature level 4, and %q below", got, show(r))
-	}
-	return r
 }
 
 // sorted sorts the parts of each move, because their order is not part of the plan.
@@ -378,7 +367,7 @@ func TestGlobalServiceTriesAgainAfterAnUpdate(t *testing.T) {
 		wake     time.Time
 	}{
 		{endedAgo: 2, wake: epoch.Add(3 * time.Second)},
-		{endedAgo: 5, want: "node 1: make r2, stop 4"},
+		{endedAgo: 5, want: "node 1: overlap r2, stop 4"},
 	} {
 		got := Plan(Situation{Service: global, Nodes: nodes(), Now: epoch, Tasks: []Task{
 			newTask(1, 0), newTask(2, 0, on(2), revision(2)), newTask(3, 0, on(3), revision(2)),

@@ -13,12 +13,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// drawLevel draws a swarm below feature level 4, one with older agents, or a current one.
-func drawLevel(t *rapid.T) (remembers, holds bool) {
-	level := rapid.IntRange(0, 2).Draw(t, "level")
-	return level > 0, level > 1
-}
-
 // drawSituation draws an arbitrary state, including states that no plan produces.
 func drawSituation(t *rapid.T) Situation {
 	s := svc(uint64(rapid.IntRange(0, 6).Draw(t, "replicas")))
@@ -52,7 +46,7 @@ func drawSituation(t *rapid.T) Situation {
 		Refusal: func(revision uint64, node id.ID, first bool) string {
 			return refusedIf(node == full && (first || revision == 3))
 		}}
-	out.Remembers, out.Holds = drawLevel(t)
+	out.Holds = rapid.Bool().Draw(t, "holds")
 	for n := 1; n <= 4; n++ {
 		if rapid.IntRange(0, 7).Draw(t, "absent") > 0 {
 			out.Nodes[nodeN(n)] = Node{ID: nodeN(n), Name: "dev",

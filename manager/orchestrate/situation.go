@@ -33,9 +33,9 @@ type Situation struct {
 	// Replaceable reports whether most nodes are healthy, and one of them takes the next task in the slot of a stuck task now.
 	// Nil means that it is so.
 	Replaceable func(task id.ID) bool
-	// CrowdsData reports whether the node of a task has its local volumes, and no room for a task of the target revision beside it.
+	// WritesSameVolume reports whether a task writes a volume that its successor would write too. The two must not overlap.
 	// Its handover is then stop-first. Nil means no.
-	CrowdsData func(task id.ID) bool
+	WritesSameVolume func(task id.ID) bool
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.
 	Leaving func(node id.ID) Prospect
@@ -51,13 +51,7 @@ type Situation struct {
 	OfTeam bool
 	// BacksUp is true if the last run of the job mounts snapshots, so that its completion counts as a backup.
 	BacksUp bool
-	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.
-	Remembers bool
-	// KeepsLastCompleted is true if the store keeps the last completed run of a job, which needs feature level 5.
-	KeepsLastCompleted bool
-	// KeepsFallback is true if the store keeps the fallback revision of a slot, which needs feature level 5.
-	KeepsFallback bool
-	// Holds is true if the nodes can hold a successor. Otherwise stop-first stops a task before its successor exists.
+	// Holds is true if plans hold successors. It is false in a preview, where stop-first stops a task before its successor exists.
 	Holds bool
 	// AwaitsLeases is true if no container of the exclusive service can start, because unknown ones may run.
 	AwaitsLeases bool

@@ -110,15 +110,15 @@ func TestAnInterruptionLastsUntilATaskServesOrFails(t *testing.T) {
 	}
 }
 
-func TestStartFirstStopsFirstIfTheNodeWithTheDataHasNoRoom(t *testing.T) {
+func TestStartFirstStopsFirstIfBothTasksWriteOneVolume(t *testing.T) {
 	t.Parallel()
-	crowded := func(s *Situation) { s.CrowdsData = func(id.ID) bool { return true } }
+	writes := func(s *Situation) { s.WritesSameVolume = func(id.ID) bool { return true } }
 	service := svc(1, updating(), startsFirst)
 	for _, tt := range []handoverCase{
-		{name: "it has none", svc: service, with: crowded, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
-		{name: "nodes hold no tasks", svc: service, with: func(s *Situation) { crowded(s); s.Holds = false }, tasks: []Task{newTask(1, 1)}, want: "1: overlap r2"},
-		{name: "the task has ended", svc: service, with: crowded, tasks: []Task{newTask(1, 1, hasFailed)}, want: "1: overlap r2"},
-		{name: "another policy", svc: svc(1, updating(), noPreparation), with: crowded, tasks: []Task{newTask(1, 1)}, want: "1: stop 1"},
+		{name: "the task runs", svc: service, with: writes, tasks: []Task{newTask(1, 1)}, want: "1: hold r2"},
+		{name: "nodes hold no tasks", svc: service, with: func(s *Situation) { writes(s); s.Holds = false }, tasks: []Task{newTask(1, 1)}, want: "1: overlap r2"},
+		{name: "the task has ended", svc: service, with: writes, tasks: []Task{newTask(1, 1, hasFailed)}, want: "1: hold r2"},
+		{name: "another policy", svc: svc(1, updating(), noPreparation), with: writes, tasks: []Task{newTask(1, 1)}, want: "1: stop 1"},
 	} {
 		checkHandover(t, tt)
 	}

@@ -42,7 +42,7 @@ func (p *planner) judgeUpdate() {
 		s.failure = p.firstFailure(s.tasks)
 		p.proven = p.proven || p.proves(s.Incumbent) || p.proves(s.Attempt)
 	}
-	if p.proven && p.Remembers && p.svc.GetUpdate().GetProvenAt() == 0 {
+	if p.proven && p.svc.GetUpdate().GetProvenAt() == 0 {
 		p.editService(func(s *modelv1.Service) { s.Update.ProvenAt = p.now })
 	}
 }

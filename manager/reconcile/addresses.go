@@ -129,7 +129,7 @@ func (r *round) attach(networks []id.ID) []*modelv1.Attachment {
 // templateNetworks returns the networks of a revision, in the order of its template.
 func (sp *servicePlanner) templateNetworks(number uint64) (networks []id.ID) {
 	for _, m := range sp.snap.Revision(sp.id, number).GetTemplate().GetNetworks() {
-		if x := idOf(m.GetNetwork()); !slices.Contains(networks, x) {
+		if x := id.Of(m.GetNetwork()); !slices.Contains(networks, x) {
 			networks = append(networks, x)
 		}
 	}
@@ -175,7 +175,7 @@ func (sp *servicePlanner) planVirtualAddresses(svc *modelv1.Service, o *outcome)
 	}
 	var addresses []*modelv1.Attachment
 	for _, a := range svc.GetVirtualAddresses() {
-		if i := slices.Index(missing, idOf(a.GetNetwork())); i >= 0 {
+		if i := slices.Index(missing, id.Of(a.GetNetwork())); i >= 0 {
 			addresses, missing = append(addresses, a), slices.Delete(missing, i, i+1)
 		}
 	}

@@ -3,9 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"slices"
-	"strings"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -86,7 +84,7 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 		return "its canaries wait for a promotion"
 	case update.InProgress, svc.GetCurrent() != svc.GetTarget():
 		return "it is being updated"
-	case slices.ContainsFunc(r.snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
+	case hasMount(r.snap, service, svc.GetTarget(), needsLocalVolume),
 		len(NewFollower(r.snap, svc).Volumes(svc.GetTarget(), 1)) > 0:
 		return "it has data in a volume of its node"
 	case r.plannerOf(service).storageDependsOnSlot(svc.GetTarget()):
@@ -104,16 +102,7 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 	return ""
 }
 
-// sharedVolumes are the types of volumes that have the same data on each node.
-var sharedVolumes = []string{"nfs", "nfs4", "cifs", "smb3"}
-
-// hasLocalData reports whether m is a volume whose data does not follow a task to another node. An
-// anonymous volume is deleted with its task anyway.
-func hasLocalData(m *modelv1.Mount) bool {
-	return featurelevel.IsVolume(m) && m.GetSource() != "" && (!IsShared(m) || volumespec.IsPinned(m))
-}
-
-// IsShared reports whether the volume of m has the same data on each node.
-func IsShared(m *modelv1.Mount) bool {
-	return slices.Contains(sharedVolumes, strings.ToLower(m.GetVolumeOptions()["type"]))
+// needsLocalVolume reports whether a task reads or writes a volume through m whose data does not follow it to another node.
+func needsLocalVolume(m *modelv1.Mount) bool {
+	return volumespec.IsLocal(m) && !volumespec.IsCache(m) || volumespec.IsPinned(m)
 }

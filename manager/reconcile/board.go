@@ -85,8 +85,7 @@ func (r *round) hasRoom(t *store.Task) bool {
 		return true
 	case t.Desired > taskstate.Running, t.Run != 0, t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
 		return false
-	case len(t.Volumes) > 0:
-	case len(LocalVolumes(r.snap, t)) == 0, slices.ContainsFunc(slotTasks(r.snap, t.Service, slotOf(t)), isPlaced): // its successor has the room
+	case len(t.Volumes) == 0 && len(LocalVolumes(r.snap, t)) == 0:
 		return false
 	}
 	_, again := r.restartTime(t)

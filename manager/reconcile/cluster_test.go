@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/version"
@@ -73,15 +74,42 @@ func (tc *testCluster) Propose(_ context.Context, tx []byte) (uint64, error) {
 		}
 		tc.onPlan(parsed)
 	}
+	if level := tc.store.Snapshot().FeatureLevel(); level < featurelevel.Floor {
+		var err error
+		if tx, err = asPlannedAt(level, tx); err != nil {
+			return 0, err
+		}
+	}
 	tc.entries++
 	tc.index++
 	err := tc.store.Apply(tc.index, tc.store.Now().UnixNano(), [][]byte{tx})[0]
 	return tc.index, cmp.Or(unanswered, err)
 }
 
+// asPlannedAt returns a proposal whose new tasks lack the fields that leaders did not store at a former feature level. Below
+// level 4 tasks have no roles, so the services should not prepare their successors.
+func asPlannedAt(level uint32, tx []byte) ([]byte, error) {
+	parsed := &logv1.Transaction{}
+	if err := proto.Unmarshal(tx, parsed); err != nil {
+		return nil, err
+	}
+	for _, plan := range parsed.GetPlans() {
+		for _, slot := range plan.GetSlots() {
+			switch c := slot.GetCreate(); {
+			case c != nil && level < 4 && c.GetRole() != modelv1.TaskRole_TASK_ROLE_HELD: // a held task would start without its role
+				c.Role, c.Memory, c.Interrupted = modelv1.TaskRole_TASK_ROLE_UNSPECIFIED, nil, false
+			case c.GetMemory() != nil:
+				c.Memory.Copies = nil
+			}
+		}
+	}
+	return proto.Marshal(parsed)
+}
+
 // newTestCluster returns a world at the newest feature level.
 func newTestCluster(t testing.TB) *testCluster { return newTestClusterAt(t, version.FeatureLevel) }
 
+// newTestClusterAt returns a world at a feature level. Below the floor, its tasks lack the fields that earlier versions did not store.
 func newTestClusterAt(t testing.TB, featureLevel uint32) *testCluster {
 	tc := &testCluster{t: t, store: store.New()}
 	tc.db = store.NewDB(tc.store, tc)

@@ -30,7 +30,7 @@ func (sp *servicePlanner) clusterVolumeNames(number, slot uint64) []string {
 func (sp *servicePlanner) singleVolumes(number, slot uint64) (volumes []id.ID) {
 	for _, name := range sp.clusterVolumeNames(number, slot) {
 		if v := sp.snap.ClusterVolumeByName(name); isSingle(v) {
-			volumes = append(volumes, idOf(v.GetId()))
+			volumes = append(volumes, id.Of(v.GetId()))
 		}
 	}
 	return volumes
@@ -65,12 +65,12 @@ func (sp *servicePlanner) storageOf(number, slot uint64) schedule.Storage {
 		if why := sp.whyUnavailable(v); why != "" {
 			return schedule.Storage{Obstacle: "volume " + name + " " + why}
 		}
-		needed := schedule.ClusterVolume{ID: idOf(v.GetId()), Name: name, Driver: v.GetSpec().GetDriver(), Topology: v.GetInfo().GetTopology()}
+		needed := schedule.ClusterVolume{ID: id.Of(v.GetId()), Name: name, Driver: v.GetSpec().GetDriver(), Topology: v.GetInfo().GetTopology()}
 		if first := sp.firstUser(needed.ID, slot); first != nil {
 			needed.Node, needed.User = first.Node, sp.snap.Service(first.Service).GetSpec().GetName()
 		}
 		if a := soleAttachment(v); a.GetState() == volumespec.Attached {
-			needed.AttachedTo = idOf(a.GetNode())
+			needed.AttachedTo = id.Of(a.GetNode())
 		}
 		s.Volumes = append(s.Volumes, needed)
 	}
@@ -98,7 +98,7 @@ func (sp *servicePlanner) whyUnavailable(v *modelv1.ClusterVolume) string {
 		return "is unverified since the swarm was restored"
 	}
 	a := soleAttachment(v)
-	f := sp.nodes[idOf(a.GetNode())]
+	f := sp.nodes[id.Of(a.GetNode())]
 	if f == nil || f.ready() || sp.endsWithoutNode(v, a) {
 		return ""
 	}
@@ -112,7 +112,7 @@ func (f *nodeFacts) ready() bool {
 // endsWithoutNode reports whether the leader can end an attachment without a report of its node. The next task then gets its
 // node at once, and pulls its image during the detach.
 func (r *round) endsWithoutNode(v *modelv1.ClusterVolume, a *modelv1.VolumeAttachment) bool {
-	node := idOf(a.GetNode())
+	node := id.Of(a.GetNode())
 	leaseEnded := node == r.lost || r.snap.Node(node).GetLeaseEnded() >= a.GetUsed()
 	return a.GetUsed() == 0 || a.GetHostOff() || v.GetSpec().GetFailover() && leaseEnded
 }
@@ -183,5 +183,5 @@ func (r *round) awaitedStop(volumes []id.ID) string {
 // hasSoleAttachment reports whether a single volume of t is attached to its node. The record of t then stays until t
 // has ended, for awaitedStop.
 func hasSoleAttachment(snap *store.Snapshot, t *store.Task) bool {
-	return slices.ContainsFunc(t.ClusterVolumes, func(x id.ID) bool { return idOf(soleAttachment(snap.ClusterVolume(x)).GetNode()) == t.Node })
+	return slices.ContainsFunc(t.ClusterVolumes, func(x id.ID) bool { return id.Of(soleAttachment(snap.ClusterVolume(x)).GetNode()) == t.Node })
 }

@@ -30,7 +30,7 @@ func (sp *servicePlanner) addPreferences(g *schedule.Group, volumes []id.ID, slo
 			used = append(used, first.Node)
 		}
 		if a := soleAttachment(sp.snap.ClusterVolume(x)); a != nil {
-			attached = append(attached, idOf(a.GetNode()))
+			attached = append(attached, id.Of(a.GetNode()))
 		}
 	}
 	attached = slices.DeleteFunc(attached, func(node id.ID) bool { return g.LastChoices[node] != 0 && sp.hasUntriedNode(g) })
@@ -80,7 +80,7 @@ func (r *round) slotsByVolume() map[id.ID][]*volumeSlot {
 	}
 	index.slots = make(map[id.ID][]*volumeSlot)
 	for svc := range r.snap.Services() {
-		sp := r.plannerOf(idOf(svc.GetId()))
+		sp := r.plannerOf(id.Of(svc.GetId()))
 		if svc.GetRemoving() || !sp.storageDependsOnSlot(svc.GetTarget()) {
 			continue
 		}
@@ -103,4 +103,14 @@ func (sp *servicePlanner) slotNumbers() []uint64 {
 		}
 	}
 	return slices.Compact(numbers)
+}
+
+// hasUntriedNode reports whether a node without failures accepts a task of the group. Otherwise the fault is probably in the service.
+func (sp *servicePlanner) hasUntriedNode(g *schedule.Group) bool {
+	for node := range sp.nodes {
+		if reason, _ := sp.scheduler().Refusal(g, node); reason == "" && g.LastChoices[node] == 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -40,7 +40,7 @@ func (r *round) storage() *storageIndex {
 	s := &storageIndex{nodes: make(map[id.ID]schedule.NodeStorage), users: make(map[id.ID][]*store.Task), stopping: make(map[id.ID]*store.Task)}
 	for v := range r.snap.ClusterVolumes() {
 		for _, a := range v.GetAttachments() {
-			s.node(idOf(a.GetNode())).Volumes[idOf(v.GetId())] = v.GetSpec().GetDriver()
+			s.node(id.Of(a.GetNode())).Volumes[id.Of(v.GetId())] = v.GetSpec().GetDriver()
 		}
 	}
 	for t := range r.snap.TasksWithClusterVolumes() {

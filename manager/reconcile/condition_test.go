@@ -5,18 +5,28 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const noRuntime = modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
 
-// loseOldRuntime reports a runtime that does not answer as an agent of level 4 does: without its unresponsive tasks.
-func (tc *testCluster) loseOldRuntime(n int) {
-	tc.describe(n, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Fourth })
+// loseRuntime reports a runtime that does not answer, and the tasks that the node therefore cannot start or stop.
+func (tc *testCluster) loseRuntime(n int) {
 	tc.setCondition(n, noRuntime)
+	status := proto.CloneOf(tc.store.Snapshot().Node(nodeID(n)).GetStatus())
+	for t := range tc.store.Snapshot().TasksByNode(nodeID(n)) {
+		if !t.Terminal() {
+			isStuck := !running(t) || !wanted(t)
+			status.UnresponsiveTasks = append(status.UnresponsiveTasks, &modelv1.UnresponsiveTask{Task: t.ID.Bytes(), Cause: sickness.Runtime, Stuck: isStuck})
+		}
+	}
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 }
 
 func onNode(n int, ok func(*store.Task) bool) func(*store.Task) bool {
@@ -36,7 +46,7 @@ func TestConditionReplacesTasksThatHaveNotStarted(t *testing.T) {
 		tc.scale(1, 6)
 		synctest.Wait()
 		tc.wantTasks(1, "assigned to the node, not started", tc.tasks(1, onNode(0, func(t *store.Task) bool { return wanted(t) && !running(t) })))
-		tc.loseOldRuntime(0)
+		tc.loseRuntime(0)
 		f.up[0] = false // it does not act on its assignments
 		f.settle(synctest.Wait)
 		tc.wantTasks(6, "running", tc.tasks(1, running))
@@ -55,24 +65,6 @@ func TestConditionReplacesTasksThatHaveNotStarted(t *testing.T) {
 		tc.scale(1, 9)
 		f.settle(synctest.Wait)
 		tc.wantTasks(3, "running on the node after the condition ended", tc.tasks(1, onNode(0, running)))
-	})
-}
-
-// The node does not stop its task, like a node without a container runtime.
-func TestAnUpdateDoesNotWaitForANodeThatCannotStopTasks(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.create(1, 6, nil)
-		f.settle(synctest.Wait)
-		tc.loseOldRuntime(0)
-		f.up[0] = false
-		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
-		for range 10 {
-			f.settle(synctest.Wait)
-			time.Sleep(time.Minute)
-		}
-		updated := func(t *store.Task) bool { return running(t) && t.Revision == 2 }
-		tc.wantTasks(6, "of the new revision", tc.tasks(1, updated))
-		tc.wantTasks(0, "on the node, whose condition has not ended", tc.tasks(1, onNode(0, running)))
 	})
 }
 

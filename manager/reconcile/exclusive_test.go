@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -47,7 +48,7 @@ func TestAnExclusiveSlotFollowsTheLeasesOfItsNode(t *testing.T) {
 func TestAnExclusiveServiceWaitsAfterARestore(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		put := func(history string) uint64 {
-			c := &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: 2, History: []byte(history)}
+			c := &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: featurelevel.Floor, History: []byte(history)}
 			tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 			return tc.store.Snapshot().Cluster().GetMeta().GetVersion()
 		}

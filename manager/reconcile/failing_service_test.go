@@ -3,7 +3,6 @@ package reconcile
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/store"
@@ -62,22 +60,12 @@ func (r *rejectingLog) Propose(ctx context.Context, tx []byte) (uint64, error) {
 }
 
 // TestFailingServiceDoesNotBlockOthers checks that the plans of other services apply
-// exactly once and that their removal ends. At the first feature level the store accepts
-// a second task in a slot, so the loop must wait for all its proposals.
+// exactly once and that their removal ends.
 func TestFailingServiceDoesNotBlockOthers(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
-	for _, level := range []uint32{featurelevel.First, featurelevel.Second} {
-		t.Run(fmt.Sprint("feature level ", level), func(t *testing.T) {
-			t.Parallel()
-			oneServiceFails(t, level)
-		})
-	}
-}
-
-func oneServiceFails(t *testing.T, level uint32) {
 	synctest.Test(t, func(t *testing.T) {
-		tc := newTestClusterAt(t, level)
+		tc := newTestCluster(t)
 		r := &rejectingLog{testCluster: tc, service: 1, entries: make(chan func(), 1000)}
 		over := make(chan struct{})
 		go func() {

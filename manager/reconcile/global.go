@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -71,7 +70,7 @@ func (sp *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID
 	if nodes := sortedIDs(refusals); len(nodes) > 0 {
 		text = phrase.NoNewTask(sp.nodes[nodes[0]].plan.Name, len(nodes), refusals[nodes[0]])
 	}
-	if svc.GetRefusal() == text || sp.snap.FeatureLevel() < featurelevel.Second {
+	if svc.GetRefusal() == text {
 		return svc
 	}
 	svc = proto.CloneOf(svc)

@@ -8,8 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -139,55 +137,5 @@ func TestATaskReachesTheNodeThatDoesNotRejectIt(t *testing.T) {
 		tc.create(1, 1, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { s.Spec.Restart.MaxAttempts = 2 })
 		f.settleFor(time.Minute)
 		tc.wantTasks(1, "running", tc.tasks(1, running))
-	})
-}
-
-// TestAnUpdateContinuesAcrossTheRiseOfTheFeatureLevel raises the level after each possible number of steps.
-func TestAnUpdateContinuesAcrossTheRiseOfTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	for _, order := range []modelv1.UpdateOrder{modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST} {
-		for steps := range 10 {
-			synctest.Test(t, func(t *testing.T) {
-				tc := newTestClusterAt(t, featurelevel.Third)
-				tc.node(0, nil)
-				f := newFakeAgents(tc, 1, nil)
-				tc.start()
-				tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { s.Spec.Update.Order = order })
-				f.settle(synctest.Wait)
-				tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
-				started := make(map[id.ID]bool)
-				for step := range 30 {
-					time.Sleep(time.Second)
-					if synctest.Wait(); step == steps {
-						tc.wantTasks(0, "with a field of level 4", tc.tasks(1, func(t *store.Task) bool { return t.Role != 0 || t.Memory != nil || t.Interrupted || t.RanAt != 0 }))
-						tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
-					}
-					if n := len(tc.tasks(1, running)); n < 2 {
-						t.Fatalf("%v, raised after %d steps: %d tasks run, want at least 2", order, steps, n)
-					}
-					for _, task := range tc.tasks(1, func(t *store.Task) bool { return t.Revision == 2 }) {
-						started[task.ID] = true
-					}
-					f.step()
-				}
-				if s := tc.store.Snapshot().Service(serviceID(1)); s.GetCurrent() != 2 || len(started) != 3 {
-					t.Errorf("%v, raised after %d steps: %d new tasks and %v, want 3 and a completed update", order, steps, len(started), s.GetUpdate())
-				}
-			})
-		}
-	}
-}
-
-func TestAServiceWithVolumesHoldsNoTaskBesideAnOldAgent(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.describe(1, func(d *modelv1.NodeDescription) { d.FeatureLevel = featurelevel.Third })
-		tc.createPinned(1, 1, "db")
-		tc.create(2, 1, nil)
-		f.settle(synctest.Wait)
-		tc.edit(1, pinnedTemplate(1, "db"), nil)
-		tc.edit(2, &modelv1.TaskTemplate{Force: 1}, nil)
-		synctest.Wait()
-		tc.wantTasks(0, "held with a volume", tc.tasks(1, (*store.Task).Held))
-		tc.wantTasks(1, "held without one", tc.tasks(2, (*store.Task).Held))
 	})
 }

@@ -39,7 +39,7 @@ func (sp *servicePlanner) preferringImage(g *schedule.Group, number uint64, requ
 			g.WithImage[node] = true
 		}
 	}
-	for _, t := range sp.tasks { // for older agents, and below feature level 6
+	for _, t := range sp.tasks { // for nodes that have not reported their images
 		if failed > 0 && (t.RanAt != 0 || t.HadContainer()) && sp.inventory(t.Node) == nil && sp.image(t.Revision) == sp.image(number) {
 			g.WithImage[t.Node] = true
 		}
@@ -63,7 +63,7 @@ func (r *round) inventory(node id.ID) *modelv1.ImageInventory {
 	if r.inventories == nil {
 		r.inventories = make(map[id.ID]*modelv1.ImageInventory, len(r.nodes))
 		for n := range r.snap.Nodes() {
-			r.inventories[idOf(n.GetId())] = n.GetDescription().GetImages()
+			r.inventories[id.Of(n.GetId())] = n.GetDescription().GetImages()
 		}
 	}
 	return r.inventories[node]

@@ -4,8 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/phrase"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -16,17 +15,21 @@ import (
 
 // The container of a task can still work while its node is Down, so the task is kept until there is a better one (decision 99).
 
-// HoldingPin returns the pinned volume because of which t keeps its slot while its node is Down, or nil. No other node
+// HoldingVolume returns the name of the volume because of which t keeps its slot while its node is Down, or "". No other node
 // could take the next task, so a replacement would only stop a container that may still work.
-func HoldingPin(snap *store.Snapshot, t *store.Task) *modelv1.Volume {
+func HoldingVolume(snap *store.Snapshot, t *store.Task) string {
 	if !mayOutlastLoss(snap, t) {
-		return nil
+		return ""
 	}
-	pins := pinsOf(snap, t)
-	if len(pins) == 0 || slices.ContainsFunc(pins, func(v *modelv1.Volume) bool { return idOf(v.GetNode()) != t.Node }) {
-		return nil
+	switch pins, unpinned := pinsOf(snap, t), LocalVolumes(snap, t); {
+	case slices.ContainsFunc(pins, func(v *modelv1.Volume) bool { return id.Of(v.GetNode()) != t.Node }):
+		return ""
+	case len(pins) > 0:
+		return pins[0].GetName()
+	case len(unpinned) > 0:
+		return unpinned[0]
 	}
-	return pins[0]
+	return ""
 }
 
 // pinsOf returns the pinned volumes that t has got, and newer ones that its slot follows. A pin that has ended is nil.
@@ -50,9 +53,9 @@ func mayOutlastLoss(snap *store.Snapshot, t *store.Task) bool {
 	return n != nil && !HasStopped(n.GetStatus()) && !snap.AwaitsVolumes(n)
 }
 
-// KeptWithoutPin reports whether t, which no pin holds, keeps its slot although its node is Down. It does so until a successor is prepared,
+// KeptWithoutData reports whether t, which no volume holds, keeps its slot although its node is Down. It does so until a successor is prepared,
 // and at most until other tasks are orphaned, because the record of t keeps its revision and its addresses in use.
-func KeptWithoutPin(snap *store.Snapshot, t *store.Task, now time.Time) bool {
+func KeptWithoutData(snap *store.Snapshot, t *store.Task, now time.Time) bool {
 	status, svc := snap.Node(t.Node).GetStatus(), snap.Service(t.Service)
 	switch {
 	case status.GetState() != modelv1.NodeState_NODE_STATE_DOWN, !now.Before(keptUntil(status.GetLostSince())):
@@ -62,29 +65,28 @@ func KeptWithoutPin(snap *store.Snapshot, t *store.Task, now time.Time) bool {
 	case t.Slot == 0 && t.Revision != svc.GetCurrent() && t.Revision != svc.GetTarget(): // an update has skipped its node
 		return false
 	}
-	return snap.FeatureLevel() >= featurelevel.Fourth && mayOutlastLoss(snap, t) && len(pinsOf(snap, t)) == 0 // successors need roles
+	hasData := len(pinsOf(snap, t)) > 0 || len(LocalVolumes(snap, t)) > 0
+	return mayOutlastLoss(snap, t) && !hasData
 }
 
 func keptUntil(lostSince int64) time.Time { return time.Unix(0, lostSince).Add(reap.OrphanAfter) }
 
 // addKept sets the fields of planned that tell whether t outlasts the loss of its node.
 func (sp *servicePlanner) addKept(planned *orchestrate.Task, t *store.Task, o *outcome) {
-	planned.LacksData = t.Reason == phrase.ReplacesKept && len(LocalVolumes(sp.snap, t)) > 0
 	switch f := sp.nodes[t.Node]; {
 	case t.Terminal(), f == nil, !f.reap.Down:
-	case HoldingPin(sp.snap, t) != nil:
+	case HoldingVolume(sp.snap, t) != "":
 		planned.Kept = t.Node != sp.lost // PreviewLoss asks why a next task could not start
 		o.unplaced = true                // like a task without a node, it depends on each change of a pin
-	case KeptWithoutPin(sp.snap, t, sp.now):
+	case KeptWithoutData(sp.snap, t, sp.now):
 		planned.Kept, planned.Movable = true, t.Slot != 0
 		o.wakeAt(keptUntil(f.reap.LostSince))
 	}
 }
 
-// addSilence sets the field of planned that allows a successor for t while its node is Unknown. A slot with local data gets none, because
-// its next task waits for the node with the data until that node is Down.
+// addSilence sets the field of planned that allows a successor for t while its node is Unknown.
 func (sp *servicePlanner) addSilence(planned *orchestrate.Task, t *store.Task) {
-	if f := sp.nodes[t.Node]; !t.Terminal() && t.Slot != 0 && f != nil && f.probablyLost && len(LocalVolumes(sp.snap, t)) == 0 {
+	if f := sp.nodes[t.Node]; !t.Terminal() && t.Slot != 0 && f != nil && f.probablyLost {
 		planned.SilentSince = f.reap.LostSince
 	}
 }

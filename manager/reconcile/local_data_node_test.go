@@ -8,7 +8,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestASlotLeavesItsDataForAStuckStartButNotForAStuckEnd(t *testing.T) {
+func TestASlotStaysWithItsDataAfterAStuckStartOrEnd(t *testing.T) {
 	runDataCluster(t, nil, func(c *dataCluster) {
 		c.loseAsStuck(2)
 		c.wantOn(2)
@@ -16,18 +16,6 @@ func TestASlotLeavesItsDataForAStuckStartButNotForAStuckEnd(t *testing.T) {
 		c.crash()
 		c.pass(time.Minute)
 		c.loseAsStuck(2)
-		c.wantOn(0)
-	})
-}
-
-func TestASlotReturnsToItsDataIfItsStartIsStuckElsewhereToo(t *testing.T) {
-	runDataCluster(t, nil, func(c *dataCluster) {
-		c.agents.hang = anyTask
-		c.crash()
-		for _, n := range []int{2, 0} {
-			c.pass(time.Minute)
-			c.loseAsStuck(n)
-		}
 		c.agents.hang = nil
 		c.wantOn(2)
 	})
@@ -47,15 +35,13 @@ func TestASlotKeepsItsRoomWithItsDataDuringTheRestartDelay(t *testing.T) {
 func TestASlotWaitsForThePausedNodeWithItsData(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		name          string
-		event         func(*dataCluster)
-		then          modelv1.Availability
-		serving, node int
+		name    string
+		event   func(*dataCluster)
+		serving int
 	}{
-		{"restart", (*dataCluster).crash, modelv1.Availability_AVAILABILITY_ACTIVE, 0, 2},
-		{"until a drain", (*dataCluster).crash, modelv1.Availability_AVAILABILITY_DRAIN, 0, 0},
-		{"stop-first", func(c *dataCluster) { c.update(modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST) }, modelv1.Availability_AVAILABILITY_ACTIVE, 1, 2},
-		{"start-first", func(c *dataCluster) { c.update(modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST) }, modelv1.Availability_AVAILABILITY_ACTIVE, 1, 2},
+		{"restart", (*dataCluster).crash, 0},
+		{"stop-first", func(c *dataCluster) { c.update(modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST) }, 1},
+		{"start-first", func(c *dataCluster) { c.update(modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST) }, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			runDataCluster(t, withHostPort, func(c *dataCluster) {
@@ -64,8 +50,8 @@ func TestASlotWaitsForThePausedNodeWithItsData(t *testing.T) {
 				c.pass(time.Minute)
 				c.wantTasks(1, "waiting", c.tasks(1, func(t *store.Task) bool { return t.Reason == "volume db is on dev02, which is paused" }))
 				c.wantTasks(tt.serving, "running", c.tasks(1, running))
-				c.setAvailability(tt.then, 2)
-				c.wantOn(tt.node)
+				c.setAvailability(modelv1.Availability_AVAILABILITY_ACTIVE, 2)
+				c.wantOn(2)
 			})
 		})
 	}

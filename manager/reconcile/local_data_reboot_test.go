@@ -23,7 +23,7 @@ func TestASlotWaitsForTheRebootOfTheHostWithItsData(t *testing.T) {
 	noRuntime := []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE}}
 	for _, conditions := range [][]*modelv1.NodeCondition{nil, noRuntime} {
 		for _, reportsEnd := range []bool{true, false} {
-			for away, node := range map[time.Duration]int{time.Minute: 2, rebootPatience + time.Second: 0} {
+			for _, away := range []time.Duration{time.Minute, 10 * time.Minute} {
 				t.Run(fmt.Sprintf("sick %t, reports the end %t, away for %v", conditions != nil, reportsEnd, away), func(t *testing.T) {
 					runDataCluster(t, nil, func(c *dataCluster) {
 						c.agents.hang = onNode(2, anyTask)
@@ -36,7 +36,7 @@ func TestASlotWaitsForTheRebootOfTheHostWithItsData(t *testing.T) {
 						c.hold(10*time.Second, &modelv1.NodeStatus{State: ready, RebootedAt: booted, Conditions: conditions})
 						c.agents.hang = nil
 						c.hold(time.Second, &modelv1.NodeStatus{State: ready, RebootedAt: booted})
-						c.wantOn(node)
+						c.wantOn(2)
 					})
 				})
 			}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -143,25 +144,32 @@ func TestASlotKeepsTheNodeOfItsLocalVolume(t *testing.T) {
 	}
 }
 
-func TestASlotLeavesANodeThatCannotRunItAndKeepsTheNextOne(t *testing.T) {
+func asCache(t *modelv1.TaskTemplate) {
+	t.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "false"}
+}
+
+func TestOnlyASlotWithACacheLeavesANodeThatCannotRunIt(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(*dataCluster){
 		"drain":      func(c *dataCluster) { c.setAvailability(modelv1.Availability_AVAILABILITY_DRAIN, 2) },
 		"down":       func(c *dataCluster) { c.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN) },
 		"rejections": func(c *dataCluster) { c.agents.reject = onNode(2, anyTask); c.crash() },
 	} {
-		t.Run(name, func(t *testing.T) {
-			runDataCluster(t, nil, func(c *dataCluster) {
-				c.setAvailability(modelv1.Availability_AVAILABILITY_PAUSE, 0)
-				event(c)
-				c.wantOn(1)
-				c.agents.reject = nil
-				c.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
-				c.setAvailability(modelv1.Availability_AVAILABILITY_ACTIVE, 0, 2)
-				c.crash()
-				c.wantOn(1)
+		for node, change := range map[int]func(*modelv1.TaskTemplate){1: asCache, 2: nil} {
+			t.Run(fmt.Sprint(name, ", cache ", change != nil), func(t *testing.T) {
+				runDataCluster(t, change, func(c *dataCluster) {
+					c.setAvailability(modelv1.Availability_AVAILABILITY_PAUSE, 0)
+					event(c)
+					c.pass(10 * time.Minute)
+					c.agents.reject = nil
+					c.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
+					c.setAvailability(modelv1.Availability_AVAILABILITY_ACTIVE, 0, 2)
+					c.wantOn(node)
+					c.crash()
+					c.wantOn(node)
+				})
 			})
-		})
+		}
 	}
 }
 
@@ -194,7 +202,7 @@ func TestANodeWithAFullDiskRestartsOnlyTheTasksWhoseDataItHas(t *testing.T) {
 	for _, tt := range []struct {
 		source, pin string
 		want        int
-	}{{"db", "false", 2}, {"db", "true", 2}, {"", "false", 0}} {
+	}{{"db", "", 2}, {"db", "true", 2}, {"db", "false", 0}, {"", "", 0}} {
 		t.Run(tt.source+" pin="+tt.pin, func(t *testing.T) {
 			runDataCluster(t, func(t *modelv1.TaskTemplate) {
 				t.Container.Mounts[0].Source, t.Container.Mounts[0].VolumeOptions = tt.source, map[string]string{"pin": tt.pin}

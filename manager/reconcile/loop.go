@@ -35,6 +35,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/store"
 )
 
@@ -64,12 +65,8 @@ type Loop struct{ Config }
 // New returns a loop. Run starts it.
 func New(cfg Config) *Loop { return &Loop{Config: cfg} }
 
-// firstPause and maxPause limit the wait after a round without an applied change. The
-// wait doubles after each such round.
-const (
-	firstPause = 5 * time.Millisecond
-	maxPause   = time.Second
-)
+// backoff has the pauses after rounds without an applied change.
+var backoff = wait.Backoff{First: 5 * time.Millisecond, Max: time.Second}
 
 // The changes of a round make their service dirty again, but the next plan seldom differs before the agents have reported.
 // So the loop waits for any other change: reportWaitFactor times as long as it has planned, and at most maxReportWait.
@@ -128,12 +125,12 @@ const (
 func nextPause(last, planning time.Duration, end roundResult) time.Duration {
 	switch end {
 	case advanced:
-		return min(planning, maxPause)
+		return min(planning, backoff.Max)
 	case idle:
-		return min(3*planning, maxPause)
+		return min(3*planning, backoff.Max)
 	case refused:
 	}
-	return min(max(2*last, firstPause), maxPause)
+	return backoff.Next(last)
 }
 
 // commit proposes the units of the round. The plans come first, because they expect the

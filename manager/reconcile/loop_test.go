@@ -123,16 +123,16 @@ func TestNextPause(t *testing.T) {
 	}{
 		{"changes applied", 0, advanced, planning},
 		{"idle", 0, idle, 3 * planning},
-		{"rejected", 0, refused, firstPause},
-		{"rejected again", firstPause, refused, 2 * firstPause},
-		{"rejected many times", maxPause, refused, maxPause},
+		{"rejected", 0, refused, backoff.First},
+		{"rejected again", backoff.First, refused, 2 * backoff.First},
+		{"rejected many times", backoff.Max, refused, backoff.Max},
 	} {
 		if got := nextPause(tt.last, planning, tt.end); got != tt.want {
 			t.Errorf("%s: pause %v, want %v", tt.name, got, tt.want)
 		}
 	}
-	if got := nextPause(0, time.Minute, idle); got != maxPause {
-		t.Errorf("pause after planning for a minute is %v, want %v", got, maxPause)
+	if got := nextPause(0, time.Minute, idle); got != backoff.Max {
+		t.Errorf("pause after planning for a minute is %v, want %v", got, backoff.Max)
 	}
 }
 

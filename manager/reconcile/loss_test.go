@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -65,7 +66,7 @@ func TestASlowReplacementOfALostTaskBlocksNoDrain(t *testing.T) {
 		lostAtLevel3 = "it is lost before the feature level rises"
 		fromLevel3   = "it is from feature level 3, and its host shuts down"
 	)
-	for how, level := range map[string]uint32{down: 4, exclusive: 4, held: 4, lostAtLevel3: 3, fromLevel3: 3} {
+	for how, level := range map[string]uint32{down: featurelevel.Floor, exclusive: featurelevel.Floor, held: featurelevel.Floor, lostAtLevel3: 3, fromLevel3: 3} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tc := newTestClusterAt(t, level)
@@ -75,11 +76,14 @@ func TestASlowReplacementOfALostTaskBlocksNoDrain(t *testing.T) {
 				f := newFakeAgents(tc, 4, nil)
 				defer tc.start()()
 				raise := func() {
-					tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: 4}}})
+					tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: featurelevel.Floor}}})
+					tc.edit(1, nil, func(s *modelv1.Service) { s.Spec.Update.NoPrepare = false })
 				}
 				tc.setAvailability(2, modelv1.Availability_AVAILABILITY_PAUSE)
 				tc.setAvailability(3, modelv1.Availability_AVAILABILITY_PAUSE)
-				tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { s.Spec.Exclusive = how == exclusive })
+				tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+					s.Spec.Exclusive, s.Spec.Update.NoPrepare = how == exclusive, level < featurelevel.Floor
+				})
 				f.settleFor(time.Minute)
 				if how == fromLevel3 {
 					tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)

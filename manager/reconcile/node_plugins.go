@@ -24,7 +24,7 @@ func pluginWorks(p *modelv1.CSINode) bool { return p.GetNodeId() != "" && p.GetF
 // declares the driver. Otherwise a worker could attract volumes and their secrets.
 func (r *round) addPlugins(s *storageIndex) {
 	for svc := range r.snap.Services() {
-		service := idOf(svc.GetId())
+		service := id.Of(svc.GetId())
 		if pluginDriver(r.snap, revision{service, svc.GetTarget()}) == "" {
 			continue
 		}
@@ -107,7 +107,7 @@ func storageReportOf(n *modelv1.Node) (s storageReport) {
 	}
 	for _, v := range n.GetDescription().GetClusterVolumes() {
 		if v.GetMounted() {
-			s.mounted = append(s.mounted, idOf(v.GetVolume()))
+			s.mounted = append(s.mounted, id.Of(v.GetVolume()))
 		}
 	}
 	return s

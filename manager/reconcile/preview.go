@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -84,7 +85,7 @@ func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refus
 
 func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
 	key := refusalKey{revision: revision{sp.id, number}, allowsUnreachable: sp.allowsUnreachable(slot)}
-	if sp.hasPinnedVolumes(number, slot) || sp.storageDependsOnSlot(number) {
+	if sp.hasPinnedVolumes(number, slot) || hasMount(sp.snap, sp.id, number, volumespec.HoldsData) || sp.storageDependsOnSlot(number) {
 		key.slot = slot
 	}
 	return key
@@ -100,6 +101,7 @@ func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, 
 			g.Volumes = volumes
 		}
 	}
+	g.Volumes = sp.withSlotData(g.Volumes, number, slot)
 	for _, v := range g.Volumes {
 		if sp.nodes[v.Node] != nil {
 			return &g, []id.ID{v.Node}

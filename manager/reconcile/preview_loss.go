@@ -22,8 +22,6 @@ type Loss struct {
 	Reason  string
 	// OnlyPerNodeLimit is true if the waiting slots lack nothing but a node for one more replica, as in each global service.
 	OnlyPerNodeLimit bool
-	// LeftVolume is a volume without a pin whose data a replaced task leaves on the node, or "".
-	LeftVolume string
 }
 
 // PreviewLoss returns what the loop would do if node became Down, for each service that runs there, except jobs.
@@ -83,8 +81,6 @@ func (p *Preview) loss(service id.ID) Loss {
 		} else if step := steps[t.Slot]; step.Node.IsZero() && !p.hasSuccessorElsewhere(t) {
 			l.Waiting, l.Reason = l.Waiting+1, cmp.Or(l.Reason, step.Reason)
 			l.OnlyPerNodeLimit = l.OnlyPerNodeLimit && p.fitsWithoutPerNodeLimit(t)
-		} else if volumes := LocalVolumes(snap, t); len(volumes) > 0 {
-			l.LeftVolume = volumes[0]
 		}
 	}
 	return l

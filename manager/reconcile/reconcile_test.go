@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -78,12 +77,11 @@ func TestDesiredStateProposesNothing(t *testing.T) {
 	})
 }
 
-// TestDuplicateTaskInSlotIsStopped: released leaders could create a second task, which is
-// refused only once the feature level is raised.
+// TestDuplicateTaskInSlotIsStopped: released leaders could create a second task.
 func TestDuplicateTaskInSlotIsStopped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		tc := newTestClusterAt(t, featurelevel.First)
+		tc := newTestCluster(t)
 		tc.node(0, nil)
 		stop, f := tc.start(), newFakeAgents(tc, 1, nil)
 		tc.create(1, 2, nil)
@@ -93,7 +91,6 @@ func TestDuplicateTaskInSlotIsStopped(t *testing.T) {
 		tc.write(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: second}})
 		f.settle(synctest.Wait)
 		tc.wantTasks(3, "running", tc.tasks(1, running))
-		tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 
 		stop = tc.start()
 		f.settle(synctest.Wait)

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
@@ -34,8 +33,6 @@ type round struct {
 	leavingNodes map[id.ID]orchestrate.Prospect
 	// stoppingExcesses contains the results of stoppingExcess, by team.
 	stoppingExcesses map[string]string
-	// hasOldAgents is true if a node that is not Down is below feature level 4.
-	hasOldAgents bool
 	// hasFaultyNodes is true if a node is sick, has a condition or strands its tasks.
 	hasFaultyNodes bool
 	// hasBrokenPairs is true if two nodes cannot exchange packets, and neither is unreachable.
@@ -97,7 +94,6 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 		r.reapNodes[node] = f.reap
 		r.hasFaultyNodes = r.hasFaultyNodes || f.faulty() || f.strands
 		r.hasBrokenPairs = r.hasBrokenPairs || f.place.InBrokenPair
-		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
 		if at := w.lastSick(f); at != 0 {
 			r.suspects[node] = at
 		}

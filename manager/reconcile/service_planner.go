@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -41,6 +40,8 @@ type servicePlanner struct {
 	running map[slotKey][]*store.Task
 	// unpinned has the results of unpinnedCopies, which creates it on first use.
 	unpinned map[string]Copies
+	// takenCopies has the results of isTaken, and the copies that this plan gives away.
+	takenCopies map[nodeVolume]bool
 	// follower decides for followed, which creates it on first use.
 	follower *Follower
 	// givenUp is the stuck task of a job that this plan replaces, or nil.
@@ -212,17 +213,26 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 	return places
 }
 
-// placeRevision places tasks of one revision: first those whose named node accepts them or that stay with their data, then the others.
+// placeRevision places tasks of one revision: first those that have data, a named node or a copy of a volume, then the others.
 func (sp *servicePlanner) placeRevision(number uint64, requests []placementRequest, o *outcome) []placement {
 	g, places := sp.group(revision{sp.id, number}), make([]placement, len(requests))
+	var free []int
+	for i, r := range requests {
+		if data := sp.withSlotData(nil, number, r.slot); len(data) > 0 {
+			places[i] = sp.placeWithVolumes(data, number, r, o)
+		} else {
+			free = append(free, i)
+		}
+	}
 	var rest []placementRequest
 	var at []int // index in requests for each of rest
-	for i, r := range requests {
+	for _, i := range free {
+		r := requests[i]
 		if node, named := sp.named[r.slot]; named && sp.accepts(number, node) {
 			old := sp.predecessorOf(g, r)
 			sp.vacate(g, old)
 			places[i] = sp.placeOn(g, number, node, old, o)
-		} else if p, stays := sp.placeWithData(number, r, o); stays {
+		} else if p, found := sp.placeWithCopy(number, r, o); found {
 			places[i] = p
 		} else {
 			rest, at = append(rest, r), append(at, i)
@@ -244,7 +254,7 @@ func isHeld(plan orchestrate.SlotPlan) bool { return plan.Role == modelv1.TaskRo
 
 // predecessorOf returns the task in whose room the task of r is placed, or nil.
 func (sp *servicePlanner) predecessorOf(g *schedule.Group, r placementRequest) *schedule.Predecessor {
-	if !r.held && len(g.Volumes) == 0 && g.DataNode.IsZero() {
+	if !r.held && len(g.Volumes) == 0 {
 		return nil
 	}
 	return sp.predecessor(sp.id, slotKey{slot: r.slot}, r.held)
@@ -258,6 +268,10 @@ func (sp *servicePlanner) overlapped(r placementRequest) *schedule.Predecessor {
 		}
 	}
 	return nil
+}
+
+func (sp *servicePlanner) staysRunning(t *store.Task) bool {
+	return t.HoldsReplica() && t.Observed == taskstate.Running && !sp.changed[t.ID]
 }
 
 // maxSearches limits the tasks of a revision for which one round searches all nodes one by one.
@@ -417,10 +431,7 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
 			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, ClusterVolumes: p.clusterVolumes, Reason: p.reason,
-			Role: plan.Role, Memory: sp.memoryWithCopies(plan), Interrupted: plan.Interrupted}
-		if sp.snap.FeatureLevel() >= featurelevel.Second {
-			out.Create.MayRunWith = sp.overlappingTasks(plan)
-		}
+			Role: plan.Role, Memory: sp.memoryWithCopies(plan), Interrupted: plan.Interrupted, MayRunWith: sp.overlappingTasks(plan)}
 	}
 	if len(out.GetUpdates()) > 0 || out.GetCreate() != nil {
 		sp.pages.add(out)

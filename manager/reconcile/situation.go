@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/slot"
@@ -60,16 +59,14 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	target := revision{sp.id, sp.service.GetTarget()}
 	s := orchestrate.Situation{
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
-		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(), AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
-		KeepsLastCompleted: sp.snap.FeatureLevel() >= featurelevel.Fifth,
-		KeepsFallback:      sp.snap.FeatureLevel() >= featurelevel.Fifth,
+		Holds: true, AwaitsLeases: sp.awaitsLeases(), RestoredIndex: sp.snap.Cluster().GetHistoryIndex(),
 		Replaceable:        func(task id.ID) bool { return sp.replaceable(sp.snap.Task(task), o) },
 		SlotsHaveData:      SlotsHaveData(sp.template(target.number)),
 		BacksUp:            len(SnapshotVolumes(sp.snap, sp.service, servicemode.LastRun(sp.service).GetRevision(), 1)) > 0,
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
 		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },
-		CrowdsData:         sp.crowdsData,
+		WritesSameVolume:   sp.writesSameVolume,
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.acceptsMove,
 		Leaving:            sp.leaving,
@@ -98,21 +95,6 @@ func SlotsHaveData(t *modelv1.TaskTemplate) bool {
 
 func belongsToSlot(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(), ".Task.Slot") }
 
-// holds reports whether the service can have held tasks. An agent below feature level 4 attaches their volumes.
-func (sp *servicePlanner) holds() bool {
-	if sp.snap.FeatureLevel() < featurelevel.Fourth {
-		return false
-	}
-	if sp.hasOldAgents {
-		for r := range sp.snap.Revisions(sp.id) {
-			if volumespec.HasNamedVolumes(r.GetTemplate()) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
 // excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
 func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
 	f := sp.nodes[node]
@@ -128,7 +110,7 @@ func (sp *servicePlanner) pinsAnew(number uint64) bool {
 func (r *round) planTask(t *store.Task) orchestrate.Task {
 	planned := t.InSlot()
 	if t.Observed == taskstate.Failed && !t.HostLost && r.nodes[t.Node] != nil {
-		planned.HostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
+		planned.HostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // the tasks of earlier versions lack the field
 	}
 	planned.MayRun = r.snap.MayRun(t)
 	if r.hasFaultyNodes {

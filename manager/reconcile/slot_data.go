@@ -57,7 +57,7 @@ func copiesOf(snap *store.Snapshot, tasks ...*store.Task) (cs Copies) {
 			continue
 		}
 		for _, c := range t.Memory.GetCopies() {
-			cs.add(Copy{c.GetVolume(), idOf(c.GetNode()), c.GetUsedIndex(), c.GetServedIndex(), c.GetPinnedIndex(), c.GetRevision()})
+			cs.add(Copy{c.GetVolume(), id.Of(c.GetNode()), c.GetUsedIndex(), c.GetServedIndex(), c.GetPinnedIndex(), c.GetRevision()})
 		}
 		served := (t.RanAt != 0 || t.Observed == taskstate.Complete) && t.Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT
 		if t.Node.IsZero() || !served && !mayHaveUsed(t) {
@@ -86,7 +86,7 @@ func mayHaveUsed(t *store.Task) bool {
 
 // hadPin reports whether t got the pinned volume v, or a volume whose pin has ended since. v can be nil.
 func hadPin(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil || x == idOf(v.GetId()) })
+	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil || x == id.Of(v.GetId()) })
 }
 
 // add merges c into cs. The order of the calls does not matter, and neither does a repeated call.

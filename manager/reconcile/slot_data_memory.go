@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -16,9 +15,9 @@ import (
 // the copy with the data.
 const maxRememberedCopies = 8
 
-// memoryWithCopies returns the memory for the new task of a plan. From feature level 6, it includes the copies of the slot.
+// memoryWithCopies returns the memory for the new task of a plan. It includes the copies of the slot.
 func (sp *servicePlanner) memoryWithCopies(plan orchestrate.SlotPlan) *modelv1.SlotMemory {
-	if sp.snap.FeatureLevel() < featurelevel.Sixth || plan.Slot == 0 || !sp.hasNamedVolumes() {
+	if plan.Slot == 0 || !sp.hasNamedVolumes() {
 		return plan.Memory
 	}
 	memory := plan.Memory
@@ -31,8 +30,8 @@ func (sp *servicePlanner) memoryWithCopies(plan orchestrate.SlotPlan) *modelv1.S
 }
 
 // dataWitnesses returns the tasks among expired that must stay, because no other task shows one of the copies to keep.
-// From feature level 6, such a task stays only until a later task remembers the copy. The tasks of the data always stay,
-// because they keep "ctl volume rm" from deleting it.
+// Such a task stays only until a later task remembers the copy. The tasks of the data always stay, because they keep
+// "ctl volume rm" from deleting it.
 func (sp *servicePlanner) dataWitnesses(expired []id.ID) map[id.ID]bool {
 	if len(expired) == 0 || !sp.hasNamedVolumes() {
 		return nil
@@ -74,17 +73,13 @@ func (sp *servicePlanner) hasNamedVolumes() bool {
 }
 
 // copiesToKeep returns the copies that a slot must not forget: for each volume that a reachable revision mounts, the data and
-// the newest copies. Below feature level 6, each copy keeps a task in the history, so only the newest one counts.
+// the newest copies.
 func (sp *servicePlanner) copiesToKeep(slot uint64, tasks []*store.Task) Copies {
-	newest := 1
-	if sp.snap.FeatureLevel() >= featurelevel.Sixth {
-		newest = maxRememberedCopies
-	}
 	all := copiesOf(sp.snap, tasks...)
 	return all.where(func(c Copy) bool {
 		same := all.of(c.Volume)
 		data, _ := same.Locate()
-		return (c == data || slices.Index(same, c) < newest) && sp.canMount(slot, c)
+		return (c == data || slices.Index(same, c) < maxRememberedCopies) && sp.canMount(slot, c)
 	})
 }
 

@@ -41,7 +41,7 @@ func (c *dataCluster) moveToNodeOne() {
 }
 
 func TestASlotRemembersItsCopiesWithoutOldTasksUntilItIsRemoved(t *testing.T) {
-	runDataCluster(t, nil, func(c *dataCluster) {
+	runDataCluster(t, asCache, func(c *dataCluster) {
 		c.keepHistory(1)
 		c.moveToNodeOne()
 		c.update(modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST)
@@ -71,7 +71,7 @@ func TestARollbackFindsAVolumeThatTheLastRevisionDidNotMount(t *testing.T) {
 }
 
 func TestThePlannerDoesNotChooseBetweenTwoCopiesForANewPin(t *testing.T) {
-	runDataCluster(t, nil, func(c *dataCluster) {
+	runDataCluster(t, asCache, func(c *dataCluster) {
 		c.moveToNodeOne()
 		c.edit(1, pinnedTemplate(0, "db"), nil)
 		c.pass(time.Minute)
@@ -86,6 +86,7 @@ func TestASlotForgetsItsOldestCopiesButNotItsData(t *testing.T) {
 	const nodes = maxRememberedCopies + 4
 	runCluster(t, nodes, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		c := &dataCluster{tc, f, plainTemplate(0)}
+		asCache(c.template)
 		c.keepHistory(1)
 		c.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) { proto.Merge(t, c.template) })
 		c.wantOn(0)
@@ -113,22 +114,22 @@ func plainTemplate(force uint64) *modelv1.TaskTemplate {
 }
 
 // TestDeletedTasksDoNotChangeWhereTheDataIs compares each slot with all tasks that it has ever had, in random histories.
-// A swarm that begins at feature level 5 is upgraded on the way.
+// A swarm that begins below the floor is upgraded on the way.
 func TestDeletedTasksDoNotChangeWhereTheDataIs(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				level := []uint32{featurelevel.Third, featurelevel.Fifth, featurelevel.Sixth}[seed%3]
+				level := []uint32{3, 5, featurelevel.Floor}[seed%3]
 				h := newDataHistory(t, seed, level)
 				for step := range 300 {
-					if level == featurelevel.Fifth && step == 150 {
-						h.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
+					if level < featurelevel.Floor && step == 150 {
+						h.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Floor}}})
 					}
 					h.randomChange()
 					synctest.Wait()
-					h.check(level == featurelevel.Sixth)
+					h.check(level == featurelevel.Floor)
 				}
 			})
 		})
@@ -158,6 +159,9 @@ func newDataHistory(t *testing.T, seed uint64, level uint32) *dataHistory {
 	h.create(1, 1, func(s *modelv1.Service, t *modelv1.TaskTemplate) {
 		proto.Merge(t, plainTemplate(0))
 		s.Spec.Update.FailureAction = modelv1.FailureAction_FAILURE_ACTION_ROLLBACK
+		if level < 4 {
+			s.Spec.Update.NoPrepare, s.Spec.Rollback = true, &modelv1.UpdateConfig{NoPrepare: true}
+		}
 	})
 	h.before = func() error { h.record(); return nil }
 	h.start()
@@ -193,6 +197,8 @@ func (h *dataHistory) randomChange() {
 		template := plainTemplate(h.rng.Uint64())
 		if h.rng.IntN(6) == 0 {
 			template = pinnedTemplate(h.rng.Uint64(), "db")
+		} else if h.rng.IntN(2) == 0 { // so that the slot gets several copies
+			asCache(template)
 		}
 		h.edit(1, template, func(s *modelv1.Service) { s.Spec.Update.Order = modelv1.UpdateOrder(1 + h.rng.IntN(2)) })
 	case 6:
@@ -223,9 +229,6 @@ func (h *dataHistory) check(hasMemory bool) {
 		for _, t := range h.all {
 			if t.Slot != slot || t.Node.IsZero() {
 				continue
-			}
-			if len(t.Memory.GetCopies()) > 0 && h.store.Snapshot().FeatureLevel() < featurelevel.Sixth {
-				h.t.Fatalf("task %+v stores copies below feature level 6", t)
 			}
 			if mayHaveUsed(t) && t.CreatedIndex > used.CreatedIndex {
 				used = t

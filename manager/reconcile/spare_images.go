@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/backupspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagekey"
 	"github.com/skep-project/skep/internal/imagetrust"
@@ -43,8 +42,8 @@ const (
 	SpareUntrusted
 	// SparesOff means that the swarm does not keep spare images.
 	SparesOff
-	// SpareOlderNodes means that the node of the service, or all other nodes, do not report their images.
-	SpareOlderNodes
+	// SpareUnreported means that the node of the service, or all other nodes, have not reported their images.
+	SpareUnreported
 	// SpareUnsettled means that no task runs, or that a task is starting on a second node.
 	SpareUnsettled
 )
@@ -71,7 +70,7 @@ type SparePull struct {
 }
 
 func keepsSpares(snap *store.Snapshot) bool {
-	return snap.FeatureLevel() >= featurelevel.Sixth && snap.Cluster().GetSpec().GetSpareImages()
+	return snap.Cluster().GetSpec().GetSpareImages()
 }
 
 // SpareImages returns the images that each node must keep for services on other nodes. Only a node that must pull an image gets
@@ -122,7 +121,7 @@ func Spares(snap *store.Snapshot) (spares []Spare) {
 	byHome := make(map[id.ID][]spareNeed)
 	for svc := range r.snap.Services() {
 		if !svc.GetRemoving() && svc.GetSpec().GetReplicated().GetReplicas() > 0 {
-			for _, need := range r.plannerOf(idOf(svc.GetId())).spareNeeds() {
+			for _, need := range r.plannerOf(id.Of(svc.GetId())).spareNeeds() {
 				byHome[need.task.Node] = append(byHome[need.task.Node], need)
 			}
 		}
@@ -184,7 +183,7 @@ func (sp *servicePlanner) spareNeeds() (needs []spareNeed) {
 	for _, t := range started {
 		image := sp.image(t.Revision)
 		known := slices.ContainsFunc(needs, func(n spareNeed) bool { return sp.image(n.task.Revision) == image })
-		if !known && image != backupspec.Image && len(t.Volumes) == 0 && !sp.hasPinnedVolumes(t.Revision, t.Slot) {
+		if !known && image != backupspec.Image && len(t.Volumes) == 0 && len(LocalVolumes(sp.snap, t)) == 0 && !sp.hasPinnedVolumes(t.Revision, t.Slot) {
 			needs = append(needs, spareNeed{sp, t, settled})
 		}
 	}
@@ -234,7 +233,7 @@ func (sp *servicePlanner) spare(need spareNeed, g *schedule.Group) Spare {
 func (sp *servicePlanner) nextNodes(t *store.Task, g *schedule.Group) []id.ID {
 	var first, last []id.ID
 	for node, f := range sp.nodes {
-		hasFailed := slices.ContainsFunc(t.Memory.GetFailures(), func(x *modelv1.TaskFailures) bool { return idOf(x.GetNode()) == node })
+		hasFailed := slices.ContainsFunc(t.Memory.GetFailures(), func(x *modelv1.TaskFailures) bool { return id.Of(x.GetNode()) == node })
 		switch {
 		case node == t.Node, !sp.couldTakeOver(g, node) && !sp.isReconnecting(g, node):
 		case hasFailed, g.Avoids(&f.place):
@@ -320,7 +319,7 @@ func (sp *servicePlanner) spareObstacle(s Spare, query imagekey.Query, settled b
 		return SparesOff
 	case !slices.ContainsFunc(s.Candidates, func(node id.ID) bool { return sp.inventory(node) != nil }),
 		sp.inventory(s.Home) == nil && !strings.Contains(s.Image, "@"): // the image may be a loaded one
-		return SpareOlderNodes
+		return SpareUnreported
 	case !settled:
 		return SpareUnsettled
 	}

@@ -153,15 +153,15 @@ func TestOnlyANodeThatCouldRunTheTaskGetsTheSpareImage(t *testing.T) {
 		"pending": func(tc *testCluster) {
 			tc.node(1, func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_PENDING })
 		},
-		"unknown":     func(tc *testCluster) { tc.setNodeState(1, modelv1.NodeState_NODE_STATE_UNKNOWN) },
-		"full disk":   func(tc *testCluster) { tc.setCondition(1, diskPressure) },
-		"constraint":  described(func(d *modelv1.NodeDescription) { d.Hostname = "edge" }),
-		"platform":    described(func(d *modelv1.NodeDescription) { d.Os, d.Architecture = "linux", "arm64" }),
-		"memory":      described(func(d *modelv1.NodeDescription) { d.Resources.MemoryBytes = 1 }),
-		"older agent": described(func(d *modelv1.NodeDescription) { d.FeatureLevel, d.Images = 5, nil }),
-		"loaded":      func(tc *testCluster) { tc.giveKeys(0, imagekey.Loaded(alpine, "sha256:aa")...) },
+		"unknown":      func(tc *testCluster) { tc.setNodeState(1, modelv1.NodeState_NODE_STATE_UNKNOWN) },
+		"full disk":    func(tc *testCluster) { tc.setCondition(1, diskPressure) },
+		"constraint":   described(func(d *modelv1.NodeDescription) { d.Hostname = "edge" }),
+		"platform":     described(func(d *modelv1.NodeDescription) { d.Os, d.Architecture = "linux", "arm64" }),
+		"memory":       described(func(d *modelv1.NodeDescription) { d.Resources.MemoryBytes = 1 }),
+		"no inventory": described(func(d *modelv1.NodeDescription) { d.Images = nil }),
+		"loaded":       func(tc *testCluster) { tc.giveKeys(0, imagekey.Loaded(alpine, "sha256:aa")...) },
 		"perhaps loaded": func(tc *testCluster) {
-			tc.describe(0, func(d *modelv1.NodeDescription) { d.FeatureLevel, d.Images = 5, nil })
+			tc.describe(0, func(d *modelv1.NodeDescription) { d.Images = nil })
 		},
 		"setting": func(tc *testCluster) { tc.listImages(2, false) },
 		"team": func(tc *testCluster) {
@@ -354,7 +354,7 @@ func TestANodeWithTheImageThatRejectsTheTaskIsNotPreferredAgain(t *testing.T) {
 	})
 }
 
-func TestWithOlderAgentsTheTaskHistoryShowsWhoHasTheImage(t *testing.T) {
+func TestWithoutInventoriesTheTaskHistoryShowsWhoHasTheImage(t *testing.T) {
 	runCluster(t, 8, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 1, func(_ *modelv1.Service, template *modelv1.TaskTemplate) {
 			template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev06"}}

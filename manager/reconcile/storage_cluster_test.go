@@ -114,7 +114,7 @@ func (c *storageCluster) createVolume(name string, options ...func(*modelv1.Clus
 	for _, option := range options {
 		option(v)
 	}
-	d := &modelDisk{id: idOf(v.GetId()), name: name, single: isSingle(v), failover: v.GetSpec().GetFailover(), attached: make(map[string]bool)}
+	d := &modelDisk{id: id.Of(v.GetId()), name: name, single: isSingle(v), failover: v.GetSpec().GetFailover(), attached: make(map[string]bool)}
 	c.disks = append(c.disks, d)
 	c.putVolume(v)
 	return d
@@ -157,7 +157,7 @@ func (c *storageCluster) confirmHostsOff(d *modelDisk) {
 		}
 		if w.Cause == clustervolume.Unverified && !slices.ContainsFunc(w.Silent, mayRun) {
 			v.SilentHostsOff = true
-			if a := soleAttachment(v); slices.Contains(w.Silent, idOf(a.GetNode())) {
+			if a := soleAttachment(v); slices.Contains(w.Silent, id.Of(a.GetNode())) {
 				a.HostOff, a.State = true, volumespec.Detaching
 			}
 		}

@@ -96,7 +96,7 @@ func (c *storageCluster) unfoundedDelays(atRest bool) (all []string) {
 
 // queues is true for a call that waits behind one for another node. A volume has one call at a time.
 func (d *modelDisk) queues(w clustervolume.Wait) bool {
-	return w.Cause == clustervolume.DriverCall && d.call != nil && w.Node != idOf(d.call.Attachment.GetNode())
+	return w.Cause == clustervolume.DriverCall && d.call != nil && w.Node != id.Of(d.call.Attachment.GetNode())
 }
 
 // mayAwaitTimer is true for a wait that can last until the next step of an update, or the restart of a node plugin.
@@ -105,7 +105,7 @@ func (c *storageCluster) mayAwaitTimer(w clustervolume.Wait) bool {
 }
 
 func (c *storageCluster) hasUser(d *modelDisk, a *modelv1.VolumeAttachment, matches func(*store.Task) bool) bool {
-	for t := range c.store.Snapshot().TasksByNode(idOf(a.GetNode())) {
+	for t := range c.store.Snapshot().TasksByNode(id.Of(a.GetNode())) {
 		if slices.Contains(t.ClusterVolumes, d.id) && matches(t) {
 			return a.GetState() == volumespec.Attached || wanted(t) && clustervolume.IsLost(c.store.Snapshot().Node(t.Node)) // the loop replaces t
 		}
@@ -118,13 +118,13 @@ func (c *storageCluster) waits(d *modelDisk) []clustervolume.Wait {
 }
 
 func (c *storageCluster) showsWait(d *modelDisk, a *modelv1.VolumeAttachment) bool {
-	return slices.ContainsFunc(c.waits(d), func(w clustervolume.Wait) bool { return c.record(d).GetUnverified() || w.Node == idOf(a.GetNode()) })
+	return slices.ContainsFunc(c.waits(d), func(w clustervolume.Wait) bool { return c.record(d).GetUnverified() || w.Node == id.Of(a.GetNode()) })
 }
 
 // checkNewAttachments compares the attachments of d with those in an earlier snapshot.
 func (c *storageCluster) checkNewAttachments(before *store.Snapshot, d *modelDisk) {
 	for _, a := range c.record(d).GetAttachments() {
-		needs := func(t *store.Task) bool { return t.Node == idOf(a.GetNode()) && wanted(t) && !t.Held() }
+		needs := func(t *store.Task) bool { return t.Node == id.Of(a.GetNode()) && wanted(t) && !t.Held() }
 		if volumespec.AttachmentTo(before.ClusterVolume(d.id), a.GetNode()) == nil && !slices.ContainsFunc(slices.Collect(before.TasksByClusterVolume(d.id)), needs) {
 			c.fail("property 1: volume %s gets an attachment to %s, where no task is to run", d.name, a.GetDriverNodeId())
 		}
@@ -150,7 +150,7 @@ func (c *storageCluster) checkRest() {
 	for _, d := range c.disks {
 		for _, a := range c.record(d).GetAttachments() {
 			isUsed := c.hasUser(d, a, wanted) || c.hasUser(d, a, c.restartAwaitsSilentNode)
-			if !isUsed && !c.showsWait(d, a) && !c.host(idOf(a.GetNode())).cutOff {
+			if !isUsed && !c.showsWait(d, a) && !c.host(id.Of(a.GetNode())).cutOff {
 				c.fail("property 2: volume %s rests on %s without a user or a reason", d.name, a.GetDriverNodeId())
 			}
 		}

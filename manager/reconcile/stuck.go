@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/slot"
@@ -53,32 +52,15 @@ func (r *round) addSickness(planned *orchestrate.Task, t *store.Task) {
 	}
 	u := sickness.OfTask(f.sick, t.ID)
 	endedWithHost := u.GetProgramEnded() && t.ObservedAt < f.rebooted && u.GetCause() != sickness.Container // else the runtime will report
-	early := endedWithHost || r.stuckByCondition(f, t)
-	if len(LocalVolumes(r.snap, t)) > 0 && r.reportsTasks(f) && f.place.Condition != journalUnwritable {
-		early = false // it would leave its data
-	}
-	planned.Stuck = u.GetStuck() || early
-	wholeNode := r.reportsTasks(f) && f.hasCause(sickness.Disk, sickness.Runtime) // the condition can come before the tasks
+	planned.Stuck = u.GetStuck() || endedWithHost || stuckByCondition(f, t)
+	wholeNode := f.hasCause(sickness.Disk, sickness.Runtime) // the condition can come before the tasks
 	planned.Unresponsive, planned.ProgramEnded = u != nil || planned.Stuck || wholeNode, u.GetProgramEnded()
-	confirmsStops := f.place.FeatureLevel >= featurelevel.Fifth // also without its runtime
-	planned.WritesData = WritesData(r.snap, t) && (confirmsStops || t.Observed >= taskstate.Starting)
+	planned.WritesData = WritesData(r.snap, t)
 }
 
-// stuckByCondition covers what agents do not report for each task: a journal with errors, assignments that are not applied, and
-// all faults below feature level 5.
-func (r *round) stuckByCondition(f *nodeFacts, t *store.Task) bool {
-	switch sick := f.hasCause(sickness.Disk, sickness.Runtime); {
-	case !f.startsNothing(), sick && r.reportsTasks(f):
-		return false
-	case t.Observed < taskstate.Starting:
-		return true
-	default:
-		return sick && t.Desired > taskstate.Running
-	}
-}
-
-func (r *round) reportsTasks(f *nodeFacts) bool {
-	return min(f.place.FeatureLevel, r.snap.FeatureLevel()) >= featurelevel.Fifth
+// stuckByCondition covers what agents do not report for each task: a journal with errors, and assignments that are not applied.
+func stuckByCondition(f *nodeFacts, t *store.Task) bool {
+	return f.startsNothing() && !f.hasCause(sickness.Disk, sickness.Runtime) && t.Observed < taskstate.Starting
 }
 
 func (f *nodeFacts) hasCause(causes ...modelv1.UnresponsiveTask_Cause) bool {

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/teamspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -15,7 +16,7 @@ func (r *round) brokenRules(rev revision, team *modelv1.Team) string {
 	if team == nil || rev.number == svc.GetTarget() {
 		return ""
 	}
-	check := teamspec.NewCheck(team.GetSpec(), svc.GetSpec().GetName(), func(x []byte) string { return r.snap.Network(idOf(x)).GetSpec().GetName() })
+	check := teamspec.NewCheck(team.GetSpec(), svc.GetSpec().GetName(), func(x []byte) string { return r.snap.Network(id.Of(x)).GetSpec().GetName() })
 	if check.Settings(r.snap.Revision(rev.service, rev.number).GetTemplate()); check.Failed() {
 		return check.Text()
 	}
@@ -43,7 +44,7 @@ func (r *round) stoppingExcess(team *modelv1.Team) string {
 	}
 	var stopping teamspec.Use
 	for svc := range r.snap.ForTeams([]string{name}).Services() {
-		for t := range r.snap.TasksByService(idOf(svc.GetId())) {
+		for t := range r.snap.TasksByService(id.Of(svc.GetId())) {
 			if f := r.nodes[t.Node]; f != nil && !f.reap.Down && t.Desired > taskstate.Running && !t.Terminal() && !t.Held() {
 				stopping.AddTasks(1, r.snap.Revision(t.Service, t.Revision).GetTemplate())
 			}

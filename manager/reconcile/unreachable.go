@@ -68,7 +68,7 @@ func (r *round) isStranded(t *store.Task) bool {
 	if f := r.nodes[t.Node]; f == nil || !f.strands || t.Terminal() || t.Run != 0 {
 		return false
 	}
-	return NeedsDataPath(r.snap, t) && !WritesData(r.snap, t) && len(LocalVolumes(r.snap, t)) == 0
+	return NeedsDataPath(r.snap, t) && !WritesData(r.snap, t)
 }
 
 // acceptsMove reports whether a running task of a revision may move to a node. The pair can break after the move was planned.

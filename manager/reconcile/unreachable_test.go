@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -64,9 +63,6 @@ func TestAHostPortNeedsOtherNodesIfAFloatingAddressForwardsIt(t *testing.T) {
 		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: nodeID(1).Bytes(), Description: &modelv1.NodeDescription{Subnets: []string{"192.0.2.0/24"}}}}})
 		tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
-		if tc.store.Snapshot().FeatureLevel() < featurelevel.Sixth {
-			tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-		}
 		if !needs() {
 			tc.t.Error("the task does not need other nodes, although they forward its port")
 		}

@@ -5,7 +5,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -60,40 +59,6 @@ func TestStartFirstKeepsAllReplicasRunning(t *testing.T) {
 		tc.wantTasks(3, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
 		tc.wantTasks(3, "running in total", tc.tasks(1, running))
 	})
-}
-
-// TestPlansOmitFieldsAboveFeatureLevel checks that plans use the field Beside
-// only from the second feature level. A manager of the first level stops at an unknown
-// field.
-func TestPlansOmitFieldsAboveFeatureLevel(t *testing.T) {
-	t.Parallel()
-	for _, level := range []uint32{featurelevel.First, featurelevel.Second} {
-		synctest.Test(t, func(t *testing.T) {
-			tc := newTestClusterAt(t, level)
-			tc.node(0, nil)
-			named := 0
-			tc.onPlan = func(tx *logv1.Transaction) {
-				for _, p := range tx.GetPlans() {
-					for _, slot := range p.GetSlots() {
-						named += len(slot.GetCreate().GetMayRunWith())
-					}
-				}
-			}
-			stop := tc.start()
-			f := newFakeAgents(tc, 1, nil)
-			tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
-				s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
-			})
-			f.settle(synctest.Wait)
-			tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
-			f.settle(synctest.Wait)
-			tc.wantTasks(3, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
-			if want := map[uint32]int{featurelevel.First: 0, featurelevel.Second: 3}[level]; named != want {
-				t.Errorf("feature level %d: %d tasks in the field Beside, want %d", level, named, want)
-			}
-			stop()
-		})
-	}
 }
 
 // TestMonitoredUpdateStopsAfterFirstFailure checks that, with the default

@@ -19,8 +19,8 @@ import (
 
 // hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot, or waits for one.
 func (sp *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
-	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) ||
-		len(sp.followed(number, slot)) > 0 || sp.awaitedPin(number, slot) != ""
+	pins := func(m *modelv1.Mount) bool { return volumespec.Pins(sp.service, m) }
+	return hasMount(sp.snap, sp.id, number, pins) || len(sp.followed(number, slot)) > 0 || sp.awaitedPin(number, slot) != ""
 }
 
 // placePinned places tasks of a revision that has pinned volumes. Their names can differ between the
@@ -44,19 +44,22 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 			o.addRefusal(schedule.Outcome{Reason: reason})
 			continue
 		}
-		if name, t := sp.stoppingUser(volumes); t != nil {
-			places[i].reason = stillInUse(name, t)
-			o.addRefusal(schedule.Outcome{Reason: places[i].reason, LacksResources: true}) // until that task ends
-			continue
-		}
-		g := *sp.group(revision{sp.id, number})
-		g.Volumes = volumes
-		places[i] = sp.placeGroup(&g, number, requests[i:i+1], o)[0]
+		places[i] = sp.placeWithVolumes(sp.withSlotData(volumes, number, r.slot), number, r, o)
 		if node := places[i].node; !node.IsZero() {
-			places[i].volumes = sp.pin(sp.withoutUnmarked(volumes, number, r.slot, node), node)
+			places[i].volumes = sp.pin(volumes, node)
 		}
 	}
 	return places
+}
+
+// placeWithVolumes places a task on the node of its volumes, or lets it wait for that node.
+func (sp *servicePlanner) placeWithVolumes(volumes []schedule.Volume, number uint64, r placementRequest, o *outcome) placement {
+	if name, t := sp.stoppingUser(volumes); t != nil {
+		return awaitUser(name, t, o)
+	}
+	g := *sp.group(revision{sp.id, number})
+	g.Volumes = volumes
+	return sp.placeGroup(&g, number, []placementRequest{r}, o)[0]
 }
 
 // boundSlotsFirst returns the indexes of requests, first those whose slot has a pin. A slot with a new volume can choose its node, and
@@ -65,7 +68,7 @@ func (sp *servicePlanner) boundSlotsFirst(number uint64, requests []placementReq
 	var bound, free []int
 	for i, r := range requests {
 		volumes, _ := sp.pinnedVolumes(number, r.slot) // placePinned reports the error
-		if slices.ContainsFunc(volumes, func(v schedule.Volume) bool { return !v.Node.IsZero() }) {
+		if slices.ContainsFunc(volumes, hasNode) {
 			bound = append(bound, i)
 		} else {
 			free = append(free, i)
@@ -76,6 +79,13 @@ func (sp *servicePlanner) boundSlotsFirst(number uint64, requests []placementReq
 
 func stillInUse(volume string, t *store.Task) string {
 	return fmt.Sprintf("volume %s is still in use by task %s, which is stopping", volume, t.ID.Short())
+}
+
+// awaitUser lets a task wait until t, which has one of its volumes, has ended.
+func awaitUser(volume string, t *store.Task, o *outcome) placement {
+	reason := stillInUse(volume, t)
+	o.addRefusal(schedule.Outcome{Reason: reason, LacksResources: true})
+	return placement{reason: reason}
 }
 
 // pinnedVolumes returns the pinned volumes of a slot. Those that do not exist yet have a new id. All
@@ -158,10 +168,10 @@ func (sp *servicePlanner) renaming(volumes []schedule.Volume) string {
 
 // nodeNameOf returns the name of a node, or its id if it was removed.
 func (sp *servicePlanner) nodeNameOf(node []byte) string {
-	if n := sp.snap.Node(idOf(node)); n != nil {
+	if n := sp.snap.Node(id.Of(node)); n != nil {
 		return nodeFactsOf(n).plan.Name
 	}
-	return idOf(node).Short()
+	return id.Of(node).Short()
 }
 
 // stoppingUser returns a task that is to stop but may still write to one of the volumes, and the name of
@@ -173,13 +183,20 @@ func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string
 			continue // the scheduler gives the reason
 		}
 		for t := range sp.snap.TasksByNode(v.Node) {
-			stops := t.Desired > taskstate.Running && !t.Terminal() && !t.Held()
+			stops := sp.isToStop(t) && !t.Terminal() && !t.Held()
 			if stops && sp.usesVolume(t, v) && !HasSnapshot(sp.snap, t, v.Name) {
 				return v.Name, t
 			}
 		}
 	}
 	return "", nil
+}
+
+// isToStop reports whether t is told to stop, or will be when the loop plans its service. That can be later in this round.
+func (r *round) isToStop(t *store.Task) bool {
+	svc := r.snap.Service(t.Service)
+	hasNoReplicas := svc.GetSpec().GetReplicated() != nil && svc.GetSpec().GetReplicated().GetReplicas() == 0
+	return t.Desired > taskstate.Running || svc.GetRemoving() || hasNoReplicas
 }
 
 // usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
@@ -207,11 +224,14 @@ func (sp *servicePlanner) pin(volumes []schedule.Volume, node id.ID) []*modelv1.
 	return out
 }
 
-// mayHaveData reports whether a pinned volume of the task is still on the node of the task. Its record
+// mayHaveData reports whether a volume with the data of the task is still on the node of the task. Its record
 // then stays until the node has reported its end, so that no other task gets the volume before.
 func (sp *servicePlanner) mayHaveData(t *store.Task) bool {
+	if !t.Terminal() && sp.reapNodes[t.Node].Down && len(LocalVolumes(sp.snap, t)) > 0 {
+		return true
+	}
 	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
 		v := sp.snap.Volume(x)
-		return v != nil && idOf(v.GetNode()) == t.Node
+		return v != nil && id.Of(v.GetNode()) == t.Node
 	})
 }

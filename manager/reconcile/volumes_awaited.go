@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/manager/store"
@@ -29,7 +30,7 @@ func awaitedVolumes(snap *store.Snapshot, job *modelv1.Service, number, slot uin
 	if job.GetSpec().GetReplicatedJob() == nil || !snap.HasUnpinned() {
 		return nil
 	}
-	for _, m := range snap.Revision(idOf(job.GetId()), number).GetTemplate().GetContainer().GetMounts() {
+	for _, m := range snap.Revision(id.Of(job.GetId()), number).GetTemplate().GetContainer().GetMounts() {
 		name, err := placeholder.VolumeName(m, job, slot)
 		if err != nil || !featurelevel.IsVolume(m) {
 			continue

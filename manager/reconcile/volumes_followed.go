@@ -87,7 +87,10 @@ func (f *Follower) UsedBeforePin(v *modelv1.Volume) bool {
 	for slot, copies := range f.slotsWith(v) {
 		used := slices.ContainsFunc(copies.sincePin(), func(c Copy) bool { return onHostOf(f.snap, c.Node, v) })
 		isSnapshot := slices.Contains(SnapshotVolumes(f.snap, f.service, f.service.GetTarget(), slot), v.GetName())
-		if used && !isSnapshot && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
+		alwaysFollows := slices.ContainsFunc(f.mounts(f.service.GetTarget()), func(m *modelv1.Mount) bool {
+			return volumespec.Pins(f.service, m) && NamedVolume(f.snap, f.service, m, slot) == v
+		})
+		if used && !isSnapshot && !alwaysFollows && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
 			return true
 		}
 	}
@@ -116,7 +119,7 @@ func hasVolumes(snap *store.Snapshot) bool {
 }
 
 func (f *Follower) mounts(number uint64) []*modelv1.Mount {
-	return f.snap.Revision(idOf(f.service.GetId()), number).GetTemplate().GetContainer().GetMounts()
+	return f.snap.Revision(id.Of(f.service.GetId()), number).GetTemplate().GetContainer().GetMounts()
 }
 
 // follows reports whether the tasks of a revision follow v, which their mount m names.
@@ -125,6 +128,8 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 		return false
 	}
 	switch {
+	case volumespec.Pins(f.service, m):
+		return true
 	case volumespec.IsSnapshot(m), v.GetReplacement() != nil: // a restore replaces the data of all that name the volume
 		return true
 	case v.GetConfirmed() && servicemode.IsJob(f.service.GetSpec()) && f.allowsNodeOf(number, v): // it has waited for this pin
@@ -143,7 +148,7 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 
 // allowsNodeOf reports whether the node of v satisfies the constraints of a revision.
 func (f *Follower) allowsNodeOf(number uint64, v *modelv1.Volume) bool {
-	service, node := idOf(f.service.GetId()), f.snap.Node(idOf(v.GetNode()))
+	service, node := id.Of(f.service.GetId()), f.snap.Node(id.Of(v.GetNode()))
 	g, err := schedule.GroupOf(service, f.snap.Revision(service, number), f.snap.TeamOfService(service))
 	if err != nil || node == nil {
 		return false
@@ -155,7 +160,7 @@ func (f *Follower) allowsNodeOf(number uint64, v *modelv1.Volume) bool {
 // slotsWith returns the copies with the name of v, by slot.
 func (f *Follower) slotsWith(v *modelv1.Volume) map[uint64]Copies {
 	if f.copies == nil {
-		f.copies = copiesByVolume(f.snap, idOf(f.service.GetId()))
+		f.copies = copiesByVolume(f.snap, id.Of(f.service.GetId()))
 	}
 	return f.copies[v.GetName()]
 }
@@ -163,7 +168,7 @@ func (f *Follower) slotsWith(v *modelv1.Volume) map[uint64]Copies {
 // hasUsedName reports whether a slot has a copy with the name of v. A copy on a removed node counts only if v is there.
 func (f *Follower) hasUsedName(v *modelv1.Volume) bool {
 	for _, copies := range f.slotsWith(v) {
-		if slices.ContainsFunc(copies, func(c Copy) bool { return f.snap.Node(c.Node) != nil || c.Node == idOf(v.GetNode()) }) {
+		if slices.ContainsFunc(copies, func(c Copy) bool { return f.snap.Node(c.Node) != nil || c.Node == id.Of(v.GetNode()) }) {
 			return true
 		}
 	}
@@ -187,7 +192,7 @@ func (f *Follower) hadOwnVolume(number uint64, v *modelv1.Volume) (had bool) {
 // if v was pinned or moved after the backup: the data of the copy can be in v now.
 func (f *Follower) isOwn(c Copy, slot uint64, v *modelv1.Volume) bool {
 	restored := f.snap.Cluster().GetHistoryIndex()
-	found := v.GetMeta().GetCreatedIndex() == f.snap.Node(idOf(v.GetNode())).GetVolumesIndex() // by the first list of its node
+	found := v.GetMeta().GetCreatedIndex() == f.snap.Node(id.Of(v.GetNode())).GetVolumesIndex() // by the first list of its node
 	changedSinceBackup := v.GetMeta().GetVersion() >= restored && (found || v.GetMoved())
 	if c.used < restored && changedSinceBackup {
 		return false
@@ -209,12 +214,12 @@ func isOtherData(snap *store.Snapshot, slot uint64, node id.ID, v *modelv1.Volum
 
 // IsAwayFrom reports whether t, whose mount names v, is on another host and has not got v.
 func IsAwayFrom(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return !t.Node.IsZero() && !onHostOf(snap, t.Node, v) && !slices.Contains(t.Volumes, idOf(v.GetId()))
+	return !t.Node.IsZero() && !onHostOf(snap, t.Node, v) && !slices.Contains(t.Volumes, id.Of(v.GetId()))
 }
 
 // onHostOf reports whether node is the node of v, or a former record of its host.
 func onHostOf(snap *store.Snapshot, node id.ID, v *modelv1.Volume) bool {
-	return node == idOf(v.GetNode()) || !v.GetMoved() && bytes.Equal(snap.Node(node).GetDescription().GetVolumes()[v.GetName()], v.GetId())
+	return node == id.Of(v.GetNode()) || !v.GetMoved() && bytes.Equal(snap.Node(node).GetDescription().GetVolumes()[v.GetName()], v.GetId())
 }
 
 // followed returns the pinned volumes that a new task follows.
@@ -223,17 +228,4 @@ func (sp *servicePlanner) followed(number, slot uint64) []*modelv1.Volume {
 		sp.follower = NewFollower(sp.snap, sp.service)
 	}
 	return sp.follower.Volumes(number, slot)
-}
-
-// withoutUnmarked returns the volumes that a task of a revision gets on a node. An agent below feature level 3
-// writes the id beside the data only for a mount with the option pin. So its task must not be the first user of a
-// volume that it follows, or the volume would count as lost.
-func (sp *servicePlanner) withoutUnmarked(volumes []schedule.Volume, number, slot uint64, node id.ID) []schedule.Volume {
-	if featurelevel.OfNode(sp.snap.Node(node).GetDescription()) >= featurelevel.Third {
-		return volumes
-	}
-	own, _ := placeholder.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot) // the caller has read them
-	return slices.DeleteFunc(slices.Clone(volumes), func(v schedule.Volume) bool {
-		return !v.Used && !slices.ContainsFunc(own, func(p placeholder.PinnedVolume) bool { return p.Name == v.Name })
-	})
 }

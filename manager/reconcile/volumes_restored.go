@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -67,7 +68,7 @@ func (s *silentNodes) await(volume string, o *outcome) string {
 // the backup, so they wait for the expected nodes. They do not wait for a node that cannot list its volumes, which can last.
 func (sp *servicePlanner) placeRestored(number uint64, requests []placementRequest, o *outcome) []placement {
 	mounts := sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts()
-	i := slices.IndexFunc(mounts, hasLocalData)
+	i := slices.IndexFunc(mounts, needsLocalVolume)
 	if i < 0 {
 		return sp.placeRevision(number, requests, o)
 	}
@@ -147,11 +148,11 @@ func (sp *servicePlanner) recordMissingVolume(svc *modelv1.Service) *modelv1.Ser
 // nodesWith returns the nodes that have data for a volume. Nodes that were removed do not count, and neither does the node in
 // the restored state if it has reported that it has no data.
 func (sp *servicePlanner) nodesWith(v *modelv1.Volume) (nodes []*modelv1.Node) {
-	if n := sp.snap.Node(idOf(v.GetNode())); n != nil && (sp.snap.AwaitsVolumes(n) || n.GetDescription().GetVolumesUnknown() || bytes.Equal(n.GetDescription().GetVolumes()[v.GetName()], v.GetId())) {
+	if n := sp.snap.Node(id.Of(v.GetNode())); n != nil && (sp.snap.AwaitsVolumes(n) || n.GetDescription().GetVolumesUnknown() || bytes.Equal(n.GetDescription().GetVolumes()[v.GetName()], v.GetId())) {
 		nodes = append(nodes, n)
 	}
 	for _, b := range v.GetAlsoOn() {
-		if n := sp.snap.Node(idOf(b)); n != nil {
+		if n := sp.snap.Node(id.Of(b)); n != nil {
 			nodes = append(nodes, n)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -16,7 +17,7 @@ func SnapshotVolumes(snap *store.Snapshot, job *modelv1.Service, number, slot ui
 	if job.GetSpec().GetReplicatedJob() == nil {
 		return nil
 	}
-	for _, m := range snap.Revision(idOf(job.GetId()), number).GetTemplate().GetContainer().GetMounts() {
+	for _, m := range snap.Revision(id.Of(job.GetId()), number).GetTemplate().GetContainer().GetMounts() {
 		if !volumespec.IsSnapshot(m) {
 			continue
 		}

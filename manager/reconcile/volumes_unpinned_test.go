@@ -1,13 +1,11 @@
 package reconcile
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -67,28 +65,6 @@ func TestANewPinWaitsForTheNodeWithTheData(t *testing.T) {
 			t.Errorf("tasks %v, want one on dev02 with the pinned volume", got)
 		}
 	})
-}
-
-// TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows: that agent would not mark the data, so it would count as lost.
-func TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows(t *testing.T) {
-	for level, want := range map[uint32]int{featurelevel.Second: 0, featurelevel.Third: 1} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
-				d := proto.CloneOf(tc.store.Snapshot().Node(nodeID(2)).GetDescription())
-				d.FeatureLevel = level
-				tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Description: d}}},
-					&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
-				tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
-					proto.Merge(t, pinnedTemplate(0, "db"))
-					t.Container.Mounts[0].VolumeOptions = nil
-				})
-				f.settle(synctest.Wait)
-				if got := tc.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != want {
-					t.Errorf("level %d: tasks %v, want one on dev02 with %d pinned volumes", level, got, want)
-				}
-			})
-		})
-	}
 }
 
 // TestANewPinWaitsForTheTaskOfARemovedService: that task has the data without a pin, and may still write to it.

@@ -155,7 +155,7 @@ func (w *watcher) mark(services ...id.ID) {
 // reset marks every service dirty and reads every node again.
 func (w *watcher) reset(snap *store.Snapshot) {
 	for s := range snap.Services() {
-		w.mark(idOf(s.GetId()))
+		w.mark(id.Of(s.GetId()))
 	}
 	w.nodes, w.lastAddresses = make(map[id.ID]*nodeFacts), make(map[id.ID]netip.Addr)
 	w.storageReports = make(map[id.ID]storageReport)
@@ -220,11 +220,11 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 			delete(w.lastAddresses, c.ID())
 		}
 		for v := range snap.ClaimsOn(store.InUse(store.KindNetwork), c.ID().String()+"/") { // it can have more addresses
-			w.mark(idOf(v.GetOwner()))
+			w.mark(id.Of(v.GetOwner()))
 		}
 	case store.KindCluster, store.KindTeam:
 		for s := range snap.Services() {
-			w.mark(idOf(s.GetId()))
+			w.mark(id.Of(s.GetId()))
 		}
 	}
 }
@@ -234,7 +234,7 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 func (w *watcher) applyVolume(snap *store.Snapshot, c store.Change) {
 	if c.Deleted {
 		for s := range snap.Services() {
-			w.mark(idOf(s.GetId()))
+			w.mark(id.Of(s.GetId()))
 		}
 	}
 	for service := range w.unplaced {
@@ -397,10 +397,4 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	case <-t.C:
 		return true
 	}
-}
-
-// idOf converts the id of a stored object.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b) // the store accepts only valid ids
-	return x
 }

@@ -23,7 +23,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
@@ -112,9 +111,6 @@ func (c *Checker) Lead(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		case <-c.compareNow:
-		}
-		if c.cfg.Store.Snapshot().FeatureLevel() < featurelevel.Second {
-			continue // a manager of the first level would stop at the entry
 		}
 		if err := c.cfg.Commit(ctx, &logv1.Operation{Op: &logv1.Operation_HashState{HashState: &logv1.HashState{}}}); err != nil && ctx.Err() == nil {
 			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "comparing the states of the managers failed, will retry at the next interval", slog.Any("err", err))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -179,35 +180,26 @@ func TestOnlyTheLeaderSendsItsState(t *testing.T) {
 	}
 }
 
-// TestStatesAreComparedFromTheSecondFeatureLevelOn: a manager of the first level would
-// stop at the entry that asks for hashes.
-func TestStatesAreComparedFromTheSecondFeatureLevelOn(t *testing.T) {
+func TestStatesAreComparedInEachInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := store.New()
-		asked := 0
+		var asked atomic.Int32
 		c := New(Config{Store: s, Log: slog.New(slog.DiscardHandler), Commit: func(_ context.Context, op *logv1.Operation) error {
 			if op.GetHashState() == nil {
 				t.Errorf("committed %v, want a HashState operation", op)
 			}
-			asked++
+			asked.Add(1)
 			return nil
 		}})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- c.Lead(ctx) }()
-		for i, want := range []int{0, 1} {
-			level := uint32(i + 1)
-			tx := &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{
-				{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: cluster.Bytes(), FeatureLevel: level}}},
-			}}}}
-			if err := s.ApplyProto(s.Snapshot().Index()+1, 0, []*logv1.Transaction{tx})[0]; err != nil {
-				t.Fatal(err)
-			}
+		for want := int32(1); want <= 2; want++ {
 			time.Sleep(interval)
 			synctest.Wait()
-			if asked != want {
-				t.Errorf("at feature level %d hashes were requested %d times in an interval, want %d", level, asked, want)
+			if got := asked.Load(); got != want {
+				t.Errorf("hashes were requested %d times, want %d", got, want)
 			}
 		}
 		stop()

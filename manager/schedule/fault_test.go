@@ -21,7 +21,7 @@ func TestEachFaultKeepsAwayTheTasksThatItsEffectNames(t *testing.T) {
 		v, _ := nodefaulttest.Example(t, row, time.Unix(17e8, 0))
 		n := NodeOf(v.GetNode())
 		groups := map[string]*Group{
-			"plain": {}, "data": {DataNode: n.ID}, "networks": {Networks: true}, "newer": {FeatureLevel: nodefaulttest.FeatureLevel},
+			"plain": {}, "data": {Volumes: []Volume{{Name: "db", Node: n.ID}}}, "networks": {Networks: true}, "newer": {FeatureLevel: nodefaulttest.FeatureLevel},
 			"memory": must(t, &modelv1.TaskTemplate{Limits: &modelv1.Limits{MemoryBytes: 1 << 20}}, web),
 		}
 		refused := map[nodefault.Effect][]string{
@@ -31,6 +31,9 @@ func TestEachFaultKeepsAwayTheTasksThatItsEffectNames(t *testing.T) {
 			nodefault.NoNewerTasks:           {"newer"},
 			nodefault.NoTasksWithMemoryLimit: {"memory"},
 		}[row.Effect]
+		if row.Effect == nodefault.OnlyTasksWithData && row.Stored != modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE {
+			refused = append(refused, "data") // the task can wait for the repair
+		}
 		for kind, g := range groups {
 			if reason, want := g.Refusal(&n), slices.Contains(refused, kind); (reason != "") != want {
 				t.Errorf("%s and a task of the kind %s: got the refusal %q, want one: %v", row.Code, kind, reason, want)

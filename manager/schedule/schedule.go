@@ -180,11 +180,8 @@ type Group struct {
 	// limit.
 	MaxPerNode uint64
 	Spread     []constraint.Spread
-	// Volumes are the pinned volumes of the tasks. They can differ between the tasks of a revision, so
-	// GroupOf leaves the field empty.
+	// Volumes bind the tasks to a node. They can differ between the tasks of a revision, so GroupOf leaves the field empty.
 	Volumes []Volume
-	// DataNode has the data of the tasks in volumes without a pin, or is zero. GroupOf leaves the field empty.
-	DataNode id.ID
 	// Storage has the cluster volumes of the tasks. GroupOf leaves it and the next two fields empty.
 	Storage Storage
 	// Preferred are the nodes that Place tries first, in this order and whatever the spread.
@@ -228,9 +225,6 @@ func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, err
 		Reserve:       ReservationOf(t),
 		MaxPerNode:    t.GetPlacement().GetMaxReplicasPerNode(),
 		Platforms:     t.GetPlacement().GetPlatforms(),
-	}
-	if team != nil { // older agents do not separate teams
-		g.FeatureLevel = max(g.FeatureLevel, featurelevel.Fourth)
 	}
 	for _, d := range t.GetContainer().GetDevices() {
 		g.Devices = append(g.Devices, d.GetSource())
@@ -299,19 +293,6 @@ func (g *Group) Zones(n *Node) (values []string) {
 func (g *Group) Refusal(n *Node) string {
 	reason, _ := (&nodeLoad{Node: *n}).reason(g, fixedFilters)
 	return reason
-}
-
-// AcceptsOnReturn reports whether n gets no task of the group only because it is paused, shuts down, is not ready or
-// cannot get a cluster volume.
-func (g *Group) AcceptsOnReturn(n Node) bool {
-	refuses := g.Refusal(&n) != ""
-	n.State, n.Stopping = modelv1.NodeState_NODE_STATE_READY, false
-	if n.Availability == modelv1.Availability_AVAILABILITY_PAUSE {
-		n.Availability = modelv1.Availability_AVAILABILITY_ACTIVE
-	}
-	later := *g
-	later.Storage = Storage{}
-	return refuses && later.Refusal(&n) == ""
 }
 
 // A Board is the scheduler's view of the cluster during one round of placements. It must

@@ -6,7 +6,7 @@ import "slices"
 var unreachableFilter = &filter{
 	cause: Unreachable,
 	refuses: func(s *nodeLoad, g *Group) bool {
-		return s.Unreachable && g.NeedsDataPath && !g.AllowsUnreachable && s.ID != g.DataNode && !slices.Contains(g.Preferred, s.ID)
+		return s.Unreachable && g.NeedsDataPath && !g.AllowsUnreachable && !slices.Contains(g.Preferred, s.ID)
 	},
 	words: fixed("is unreachable for other nodes", "are unreachable for other nodes"),
 }

@@ -9,8 +9,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A Volume is a pinned volume of a task: a task with it runs only on the node with the data.
+// A Volume is a volume with the data of a task: the task runs only on the node with the data.
 type Volume struct {
+	// ID is zero for a volume without a pin, of which each node can have a copy.
 	ID   id.ID
 	Name string
 	// Labels are those of a volume that the task will create.
@@ -21,13 +22,15 @@ type Volume struct {
 	Used bool
 	// Removing is true if the volume is being deleted.
 	Removing bool
+	// Older is true if the node has older data than the managers last saw.
+	Older bool
 }
 
 // VolumeOf returns the properties of v that placement needs.
 func VolumeOf(v *modelv1.Volume) Volume {
 	x, _ := id.FromBytes(v.GetId()) // the store accepts only valid ids
 	node, _ := id.FromBytes(v.GetNode())
-	return Volume{ID: x, Name: v.GetName(), Node: node, Used: v.GetUsed(), Removing: v.GetRemoving()}
+	return Volume{ID: x, Name: v.GetName(), Node: node, Used: v.GetUsed(), Removing: v.GetRemoving(), Older: v.GetOlder()}
 }
 
 // volumeFilter keeps a task on the node with the data of its pinned volumes.
@@ -52,7 +55,9 @@ func (g *Group) volumeRefusal(n *Node) string {
 			return "has no volume " + v.Name
 		case v.Used && found != v.ID:
 			return "has lost the data of volume " + v.Name
-		case !found.IsZero() && found != v.ID:
+		case v.Older:
+			return "has returned to older data of volume " + v.Name
+		case !v.ID.IsZero() && !found.IsZero() && found != v.ID:
 			return "has data of an earlier volume " + v.Name
 		}
 	}
@@ -92,10 +97,10 @@ func nodeWith(nodes []*nodeLoad, x id.ID) *nodeLoad {
 	return nil
 }
 
-// toleratesCondition reports whether n gets a task of the group despite its condition, because it has the data. A task with a
-// pinned volume can wait for the node instead, so it tries only if disk space is short.
+// toleratesCondition reports whether n gets a task of the group despite its condition, because it has the data. The task
+// can wait for the node instead, so it tries only if disk space is short.
 func (g *Group) toleratesCondition(n *Node) bool {
-	hasPin := slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
-	onlyNode := hasPin || g.NeededOn[n.ID]
-	return g.DataNode == n.ID || onlyNode && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
+	hasData := slices.ContainsFunc(g.Volumes, func(v Volume) bool { return v.Node == n.ID })
+	onlyNode := hasData || g.NeededOn[n.ID]
+	return onlyNode && n.Condition == modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE
 }

@@ -30,7 +30,7 @@ func TestATaskThatWaitsForItsClusterVolumeCountsAsPending(t *testing.T) {
 		s, _, log := storetest.New()
 		node, service, volume := id.New().Bytes(), id.New().Bytes(), id.New().Bytes()
 		if err := log.Do(
-			&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: id.New().Bytes(), FeatureLevel: featurelevel.Fifth}}},
+			&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: id.New().Bytes(), FeatureLevel: featurelevel.Floor}}},
 			&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: node, Description: &modelv1.NodeDescription{
 				CsiNodes:       []*modelv1.CSINode{{Driver: "disks", Fault: tt.pluginFault}},
 				ClusterVolumes: []*modelv1.ClusterVolumeReport{{Volume: volume, Fault: tt.volumeFault}},

@@ -55,7 +55,7 @@ func AttachmentsFromProto(all []*modelv1.Attachment) []Attachment {
 	}
 	out := make([]Attachment, len(all))
 	for i, a := range all {
-		out[i].Network = asID(a.GetNetwork())
+		out[i].Network = id.Of(a.GetNetwork())
 		if len(a.GetAddress()) == len(out[i].Address) {
 			out[i].Address = [4]byte(a.GetAddress())
 		}

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/invariant"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
@@ -191,7 +191,7 @@ func (s *state) applyRequest(req *logv1.Request, tx *logv1.Transaction) error {
 func duplicate(r *logv1.CompletedRequest) *Duplicate {
 	d := &Duplicate{Hash: r.GetRequest().GetHash(), Index: r.GetIndex()}
 	for _, b := range r.GetRequest().GetObjects() {
-		d.Objects = append(d.Objects, asID(b))
+		d.Objects = append(d.Objects, id.Of(b))
 	}
 	return d
 }
@@ -218,7 +218,7 @@ func (s *state) dropOldAnswers() {
 		if !ok || kept <= minAnswered || oldest.GetAt() >= s.now-maxAnsweredAge && kept <= maxAnswered {
 			return
 		}
-		if recent := oldest.GetAt() >= s.now-minAnsweredAge && kept <= maxRecentlyAnswered; recent && featurelevel.OfCluster(s.cluster) >= featurelevel.Second {
+		if recent := oldest.GetAt() >= s.now-minAnsweredAge && kept <= maxRecentlyAnswered; recent && keepsRecentResults(s.cluster) {
 			return
 		}
 		drop(s, &s.answered, oldest, Change{})

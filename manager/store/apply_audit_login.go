@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/audit"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -21,12 +22,12 @@ func (t *changeText) issuer(a, b *modelv1.Issuer) {
 	t.addIf(a != nil && (!bytes.Equal(a.GetFetched().GetKeys(), b.GetFetched().GetKeys()) || !bytes.Equal(a.GetSpec().GetKeys(), b.GetSpec().GetKeys())), "other keys")
 	added, lost := lostRules(b, a), lostRules(a, b)
 	for _, r := range b.GetRules() {
-		if added[asID(r.GetId())] {
+		if added[id.Of(r.GetId())] {
 			t.addIf(true, "with rule %s", ruleText(r))
 		}
 	}
 	for _, r := range a.GetRules() {
-		if lost[asID(r.GetId())] {
+		if lost[id.Of(r.GetId())] {
 			t.addIf(true, "without rule %s", ruleText(r))
 		}
 	}
@@ -54,7 +55,7 @@ func ruleText(r *modelv1.LoginRule) string {
 func (s *state) loginOrigin(l *modelv1.Login) []audit.Object {
 	var rules []string
 	for _, x := range l.GetRules() {
-		rules = append(rules, asID(x).Short())
+		rules = append(rules, id.Of(x).Short())
 	}
 	issuer := audit.Object{Kind: kinds[KindIssuer].name, ID: idText(l.GetIssuer()), Name: s.issuer(l.GetIssuer()).GetSpec().GetName(), Became: "rules " + strings.Join(rules, " ")}
 	origin := []audit.Object{issuer, {Kind: "claim", Name: "sub", Became: l.GetSubject()}}

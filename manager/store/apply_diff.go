@@ -15,8 +15,8 @@ import (
 	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/imagetrust"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -47,23 +47,22 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.created(a != nil, b != nil)
 	t.addIf(old.GetAutolock() != spec.GetAutolock(), "autolock %s", onOff(spec.GetAutolock()))
 	t.addIf(old.GetNoStandingTokens() != spec.GetNoStandingTokens(), "standing tokens %s", onOff(!spec.GetNoStandingTokens()))
-	// Text of level 1 must stay the same, because it is part of the state.
-	t.addIf(encrypts(old) != encrypts(spec) && featurelevel.OfCluster(b) > featurelevel.First, "data path encryption %s", onOff(encrypts(spec)))
-	t.addIf(clusterspec.DefaultNetwork(old) != clusterspec.DefaultNetwork(spec) && featurelevel.OfCluster(b) > featurelevel.First, "default network %s", clusterspec.DefaultNetwork(spec))
+	t.addIf(encrypts(old) != encrypts(spec) && auditsEncryption(b), "data path encryption %s", onOff(encrypts(spec)))
+	t.addIf(clusterspec.DefaultNetwork(old) != clusterspec.DefaultNetwork(spec) && auditsDefaultNetwork(b), "default network %s", clusterspec.DefaultNetwork(spec))
 	if a == nil {
 		return
 	}
 	defaults := clusterspec.ContainerDefaults(spec)
-	t.addIf(clusterspec.ContainerDefaults(old) != defaults && featurelevel.OfCluster(b) >= featurelevel.Third, "container defaults %d", defaults)
-	t.addIf(old.GetDefaultUserns() != spec.GetDefaultUserns() && featurelevel.OfCluster(b) >= featurelevel.Fourth, "default userns %s", containerspec.UsernsName(spec.GetDefaultUserns()))
-	t.addIf(old.GetSpareImages() != spec.GetSpareImages() && featurelevel.OfCluster(b) >= featurelevel.Sixth, "spare images %s", onOff(spec.GetSpareImages()))
+	t.addIf(clusterspec.ContainerDefaults(old) != defaults && auditsContainerDefaults(b), "container defaults %d", defaults)
+	t.addIf(old.GetDefaultUserns() != spec.GetDefaultUserns() && auditsDefaultUserns(b), "default userns %s", containerspec.UsernsName(spec.GetDefaultUserns()))
+	t.addIf(old.GetSpareImages() != spec.GetSpareImages() && auditsSpareImages(b), "spare images %s", onOff(spec.GetSpareImages()))
 	t.addIf(!a.GetChecksAddresses() && b.GetChecksAddresses(), "nodes check the addresses of containers")
 	t.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
 	t.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
-	if featurelevel.OfCluster(b) >= featurelevel.Third {
+	if auditsBackups(b) {
 		t.backups(a, b)
 	}
-	if every := b.GetSpec().GetRootRotation(); every != old.GetRootRotation() && featurelevel.OfCluster(b) >= featurelevel.Fourth {
+	if every := b.GetSpec().GetRootRotation(); every != old.GetRootRotation() && auditsRootRotation(b) {
 		t.addIf(every != 0, "root rotation every %v", time.Duration(every))
 		t.addIf(every == 0, "no scheduled root rotation")
 	}
@@ -82,8 +81,7 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.addIf(!bytes.Equal(a.GetRoot().GetKey(), b.GetRoot().GetKey()), "another root key")
 	t.addIf(!sameExternal(a.GetRoot().GetExternal(), b.GetRoot().GetExternal()), "the root signs at %s", signerLocations(b.GetRoot().GetExternal()))
 	t.addIf(a.GetDataKey().GetActive() != b.GetDataKey().GetActive(), "data key %d", b.GetDataKey().GetActive())
-	// This text is part of the state, so it must stay the same at feature level 1.
-	t.addIf(b.GetFeatureLevel() > max(a.GetFeatureLevel(), featurelevel.First), "feature level %d", b.GetFeatureLevel())
+	t.addIf(b.GetFeatureLevel() > a.GetFeatureLevel() && auditsFeatureLevel(b), "feature level %d", b.GetFeatureLevel())
 }
 
 // serviceCA describes new keys that sign for services, and changed settings of their certificates.
@@ -284,7 +282,7 @@ func (t *changeText) volume(a, b *modelv1.Volume, now *state) {
 		return
 	}
 	n := now.node(b.GetNode())
-	name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), asID(b.GetNode()).String())
+	name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), id.Of(b.GetNode()).String())
 	t.addIf(a == nil, "pinned to node %s", name)
 	isChosen := b.GetReplacement().GetChosen() && AwaitsRename(b) && !AwaitsRename(a)
 	t.addIf(isChosen, "chosen as copy %s/%s", name, b.GetReplacement().GetSource())
@@ -326,8 +324,8 @@ func (t *changeText) clusterVolume(a, b *modelv1.ClusterVolume, now *state) {
 	t.addIf(b.GetSilentHostsOff() && !a.GetSilentHostsOff(), "silent hosts confirmed as off")
 	after := volumeAttachmentsByID(b)
 	for _, was := range a.GetAttachments() {
-		n, is := now.node(was.GetNode()), after[asID(was.GetId())]
-		name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), asID(was.GetNode()).String())
+		n, is := now.node(was.GetNode()), after[id.Of(was.GetId())]
+		name := cmp.Or(n.GetSpec().GetName(), n.GetDescription().GetHostname(), id.Of(was.GetNode()).String())
 		t.addIf(is.GetHostOff() && !was.GetHostOff(), "node %s confirmed as off", name)
 		t.addIf(is == nil, "attachment to node %s dropped", name)
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // Apply depends on the feature level in the state and never on the version of the
-// program, because managers of several versions apply the same log. At level 1, apply
-// behaves as in commit 5b875d3, and at level 2 as in commit dafcc251.
+// program, because managers of several versions apply the same log. former_levels.go
+// has the conditions on the levels up to the floor.
 
 // raiseFeatureLevel raises the cluster's feature level. A level that is already reached
 // is not a conflict, because two leaders may raise it one after the other.

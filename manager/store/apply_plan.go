@@ -3,7 +3,6 @@ package store
 import (
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -53,7 +52,7 @@ func (a *planApplier) move(slot *logv1.SlotPlan) *Conflict {
 
 func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
 	for _, u := range updates {
-		old, ok := a.task(asID(u.GetTask()))
+		old, ok := a.task(id.Of(u.GetTask()))
 		if !ok {
 			return conflictf(KindTask, u.GetTask(), "does not exist")
 		}
@@ -89,7 +88,7 @@ func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
 		return bad
 	}
 	t := &Task{
-		ID: asID(m.GetTask()), Service: asID(a.moves.GetService()), Node: node,
+		ID: id.Of(m.GetTask()), Service: id.Of(a.moves.GetService()), Node: node,
 		Revision: m.GetRevision(), Slot: m.GetSlot(), Run: m.GetRun(), Desired: taskstate.Running, Reason: m.GetReason(),
 		Attachments: AttachmentsFromProto(m.GetAttachments()), Role: m.GetRole(), Memory: m.GetMemory(), Interrupted: m.GetInterrupted(),
 		ClusterVolumes: idsFromProto(m.GetClusterVolumes()),
@@ -97,7 +96,7 @@ func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
 	if t.Held() {
 		t.Desired = taskstate.Ready
 	}
-	if featurelevel.OfCluster(a.cluster) >= featurelevel.Second {
+	if refusesTakenSlots(a.cluster) {
 		if bad := a.slotTaken(t, m.GetMayRunWith()); bad != nil {
 			return bad
 		}
@@ -125,7 +124,7 @@ func (a *planApplier) slotTaken(t *Task, beside [][]byte) *Conflict {
 		if !other.HoldsReplica() {
 			continue
 		}
-		if !slices.ContainsFunc(beside, func(x []byte) bool { return asID(x) == other.ID }) {
+		if !slices.ContainsFunc(beside, func(x []byte) bool { return id.Of(x) == other.ID }) {
 			return conflictf(KindTask, other.ID.Bytes(), "already has the slot of the new task")
 		}
 	}
@@ -143,7 +142,7 @@ func (a *planApplier) node(number uint32) (id.ID, *Conflict) {
 	g := &a.nodes[number-1]
 	if !g.seen {
 		planned := a.moves.GetNodes()[number-1]
-		*g = nodeCheck{seen: true, node: asID(planned.GetNode())}
+		*g = nodeCheck{seen: true, node: id.Of(planned.GetNode())}
 		g.conflict = a.expect(&logv1.Expect{Kind: KindNode, Key: planned.GetNode(), Version: planned.GetVersion()})
 		if g.conflict == nil {
 			g.conflict = a.placeable(g.node)
@@ -154,13 +153,13 @@ func (a *planApplier) node(number uint32) (id.ID, *Conflict) {
 
 // mergeReports merges a node's reports of its tasks.
 func (s *state) mergeReports(r *logv1.Reports) {
-	node := asID(r.GetNode())
+	node := id.Of(r.GetNode())
 	for _, seen := range r.GetObservations() {
 		st := seen.GetStatus()
 		if st == nil {
 			st = &modelv1.TaskStatus{State: seen.GetState(), AgentAt: r.GetAt() + seen.GetAgentAt(), ExitCode: seen.ExitCode}
 		}
-		s.mergeReport(asID(seen.GetTask()), node, st)
+		s.mergeReport(id.Of(seen.GetTask()), node, st)
 	}
 }
 

@@ -31,7 +31,7 @@ func (c Change) ID() id.ID {
 	if c.Kind == KindRevision {
 		return c.Service
 	}
-	return asID(c.Key)
+	return id.Of(c.Key)
 }
 
 // An Observer receives every state change in order, on the goroutine that applies

@@ -68,7 +68,7 @@ func (s *Snapshot) TasksByClusterVolume(volume id.ID) iter.Seq[*Task] {
 	}
 }
 
-// PutClusterVolume writes a cluster volume, which needs feature level 5. It must be new or made from the object that tx read.
+// PutClusterVolume writes a cluster volume. It must be new or made from the object that tx read.
 func (tx *Tx) PutClusterVolume(v *modelv1.ClusterVolume) error {
 	if err := tx.checkBase(KindClusterVolume, v.GetId(), v.GetMeta()); err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -54,11 +53,11 @@ func diskStore(t *testing.T, level uint32) *Store {
 }
 
 func TestAClusterVolumeNeedsLevel5(t *testing.T) {
-	refused(t, diskStore(t, featurelevel.Fourth), "a cluster volume at level 4", opDisk())
+	refused(t, diskStore(t, 4), "a cluster volume at level 4", opDisk())
 }
 
 func TestApplyKeepsTheRulesOfAClusterVolume(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	pin := func(n uint64, name string) *logv1.Operation {
 		return &logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(n).Bytes(), Name: name, Node: diskOtherNode[:]}}}
 	}
@@ -93,7 +92,7 @@ func TestApplyKeepsTheRulesOfAClusterVolume(t *testing.T) {
 }
 
 func TestATaskAndTheRemovalOfItsClusterVolumeExcludeEachOther(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	refused(t, s, "a task without its volume", opDiskTask(10))
 	must(t, s, opDisk(diskDetached), opDiskTask(10))
 	refused(t, s, "a removal", opDisk(diskDetached, diskRemoving))
@@ -105,7 +104,7 @@ func TestATaskAndTheRemovalOfItsClusterVolumeExcludeEachOther(t *testing.T) {
 }
 
 func TestUsedCoversEachTaskThatMayHaveUsedAnAttachment(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	check := func(when string, want uint64) {
 		t.Helper()
 		if got := s.Snapshot().ClusterVolume(diskID).GetAttachments()[0].GetUsed(); got != want {
@@ -124,7 +123,7 @@ func TestUsedCoversEachTaskThatMayHaveUsedAnAttachment(t *testing.T) {
 }
 
 func TestAPlacementConflictsWithADetachThatHasNotReadIt(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	must(t, s, opTask(num(10), diskService, id.ID{}, 1)) // older than used, which therefore does not change
 	must(t, s, opDisk())
 	snap := s.Snapshot()
@@ -144,7 +143,7 @@ func TestAPlacementConflictsWithADetachThatHasNotReadIt(t *testing.T) {
 }
 
 func TestACompromisedNodeIsRemovedAndItsAttachmentStays(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	condemned := &modelv1.Condemnation{Nodes: []*modelv1.Condemned{{Node: diskNode[:], Remove: true}}}
 	must(t, s, opDisk(), opDiskCluster(&modelv1.Cluster{Condemnation: condemned}), opDelete(KindNode, diskNode[:]))
 	if got := s.Snapshot().ClusterVolume(diskID).GetAttachments(); len(got) != 1 {
@@ -154,7 +153,7 @@ func TestACompromisedNodeIsRemovedAndItsAttachmentStays(t *testing.T) {
 }
 
 func TestTheAuditTrailNamesTheDecisionsAboutAClusterVolume(t *testing.T) {
-	s := diskStore(t, featurelevel.Fifth)
+	s := diskStore(t, 5)
 	for _, tt := range []struct {
 		op   *logv1.Operation
 		want string

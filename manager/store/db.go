@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/wait"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
@@ -71,13 +72,12 @@ func (db *DB) Snapshot() *Snapshot {
 	return db.store.Snapshot()
 }
 
-// Limits for retries after a conflict. The backoff doubles up to maxBackoff; the actual
-// wait is random, between half the backoff and all of it.
-const (
-	maxTries     = 10
-	firstBackoff = 500 * time.Microsecond
-	maxBackoff   = 50 * time.Millisecond
-)
+// backoff has the pauses after conflicts. The actual wait is random, between half the
+// backoff and all of it.
+var backoff = wait.Backoff{First: 500 * time.Microsecond, Max: 50 * time.Millisecond}
+
+// maxTries limits the attempts of an update. After the last one, the caller gets the conflict.
+const maxTries = 10
 
 // Update runs fn on a snapshot and proposes its writes. After a conflict it queues for
 // the object, waits for a short backoff and runs fn again on a newer snapshot. After 10
@@ -188,7 +188,7 @@ func (q *queueTicket) waitForRetry(ctx context.Context, c *Conflict, try int) er
 
 // pause waits for the backoff of the given retry, counted from 1.
 func pause(ctx context.Context, try int) error {
-	d := min(firstBackoff<<(try-1), maxBackoff)
+	d := backoff.After(try)
 	t := time.NewTimer(d/2 + rand.N(d/2))
 	defer t.Stop()
 	select {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,7 +25,7 @@ const (
 
 // formatOf returns the snapshot format for the feature level of c.
 func formatOf(c *modelv1.Cluster) uint32 {
-	if featurelevel.OfCluster(c) > featurelevel.First {
+	if writesSecondFormat(c) {
 		return secondSnapshotFormat
 	}
 	return firstSnapshotFormat
@@ -162,7 +162,7 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.members.set(r.Member)
 	case *logv1.Record_Service:
 		s.services.set(r.Service)
-		s.setHolders(asID(r.Service.GetId()), AttachmentsFromProto(r.Service.GetVirtualAddresses()))
+		s.setHolders(id.Of(r.Service.GetId()), AttachmentsFromProto(r.Service.GetVirtualAddresses()))
 	case *logv1.Record_Revision:
 		s.revisions.set(r.Revision)
 	case *logv1.Record_Task:
@@ -194,7 +194,7 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.issuers.set(r.Issuer)
 	case *logv1.Record_ReleasedAddress:
 		for _, a := range AttachmentsFromProto([]*modelv1.Attachment{r.ReleasedAddress.GetAttachment()}) {
-			s.addresses.set(&AddressHolder{Attachment: a, Owner: asID(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})
+			s.addresses.set(&AddressHolder{Attachment: a, Owner: id.Of(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})
 		}
 	case *logv1.Record_CompletedRequest:
 		s.answered.set(r.CompletedRequest)

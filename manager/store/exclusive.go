@@ -5,7 +5,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/exclusive"
@@ -116,7 +115,7 @@ func (s *state) replaceCluster(c *modelv1.Cluster) {
 // leader clears that with leaseEnded.
 func (s *state) setFormerLeases(old, c *modelv1.Cluster) {
 	c.LongestLease, c.FormerLeases = 0, false
-	if old == nil || featurelevel.OfCluster(c) < featurelevel.Second {
+	if old == nil || !recordsFormerLeases(c) {
 		return
 	}
 	longest := max(int64(exclusive.LeaseOf(old.GetSpec()).Kill), old.GetLongestLease())

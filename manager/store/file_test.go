@@ -62,7 +62,7 @@ func TestOnlyTheLabelsOfASecretChange(t *testing.T) {
 	}
 	for kind, want := range map[modelv1.FileKind]id.ID{modelv1.FileKind_FILE_KIND_SECRET: secret1, modelv1.FileKind_FILE_KIND_CONFIG: config1} {
 		for f := range s.Snapshot().Files(kind) {
-			if asID(f.GetId()) != want {
+			if id.Of(f.GetId()) != want {
 				t.Errorf("%v lists %v", kind, f)
 			}
 		}

@@ -58,7 +58,7 @@ func (s *Snapshot) Logins() iter.Seq[*modelv1.User] { return s.state.logins() }
 // CountLogins returns the number of users who have logged in.
 func (s *Snapshot) CountLogins() int { return s.state.users.trees[userLogins].Len() }
 
-// PutIssuer writes an issuer, which needs feature level 4. It must be new or made from the object that tx read.
+// PutIssuer writes an issuer. It must be new or made from the object that tx read.
 func (tx *Tx) PutIssuer(i *modelv1.Issuer) error {
 	if err := tx.checkBase(KindIssuer, i.GetId(), i.GetMeta()); err != nil {
 		return err
@@ -118,10 +118,10 @@ func (s *state) removeIssuer(x id.ID) {
 func lostRules(old, now *modelv1.Issuer) map[id.ID]bool {
 	lost := map[id.ID]bool{}
 	for _, r := range old.GetRules() {
-		lost[asID(r.GetId())] = true
+		lost[id.Of(r.GetId())] = true
 	}
 	for _, r := range now.GetRules() {
-		delete(lost, asID(r.GetId()))
+		delete(lost, id.Of(r.GetId()))
 	}
 	return lost
 }
@@ -131,8 +131,8 @@ func (s *state) removeLoginsOf(rules map[id.ID]bool) {
 		return
 	}
 	for _, u := range slices.Collect(s.logins()) {
-		if slices.ContainsFunc(u.GetLogin().GetRules(), func(rule []byte) bool { return rules[asID(rule)] }) {
-			s.removeUser(asID(u.GetId()))
+		if slices.ContainsFunc(u.GetLogin().GetRules(), func(rule []byte) bool { return rules[id.Of(rule)] }) {
+			s.removeUser(id.Of(u.GetId()))
 		}
 	}
 }

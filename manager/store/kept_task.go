@@ -46,6 +46,6 @@ func (tx *Tx) EndKeptTasks(node id.ID, reason string, ends func(*Task) bool) err
 // the team can mount the team's volume.
 func (tx *Tx) endsKeptTask(op *logv1.Operation) bool {
 	base := tx.base.Whole()
-	t := base.Task(asID(op.GetDecide().GetTask()))
+	t := base.Task(id.Of(op.GetDecide().GetTask()))
 	return t != nil && op.GetDecide().GetDesired() == taskstate.Shutdown && slices.Contains(slices.Collect(base.keptTasks(t.Node)), t)
 }

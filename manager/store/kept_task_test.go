@@ -5,7 +5,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -14,7 +13,7 @@ import (
 // withKeptTask returns a store whose service db has the task 11 on node 1, which is Down, and the task 12 on node 2.
 func withKeptTask(t *testing.T) *Store {
 	t.Helper()
-	s := withShopAndBank(t, featurelevel.Fifth)
+	s := withShopAndBank(t)
 	must(t, s, opNode(num(1)), opNode(num(2)), opService(num(5), "db"), opTask(num(11), num(5), num(1), 1), opTask(num(12), num(5), num(2), 2),
 		opSeen(num(1), &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}, nil))
 	return s

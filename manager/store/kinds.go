@@ -121,7 +121,7 @@ var kinds = [...]kind{
 	KindTask: {
 		name: "task",
 		version: func(s *state, key []byte) uint64 {
-			if t, ok := s.task(asID(key)); ok {
+			if t, ok := s.task(id.Of(key)); ok {
 				return t.DecidedIndex
 			}
 			return 0

@@ -39,9 +39,9 @@ func (m model) clone() model {
 
 func (m model) version(kind logv1.Kind, key []byte) uint64 {
 	if kind == KindTask {
-		return m.tasks[asID(key)].decided
+		return m.tasks[id.Of(key)].decided
 	}
-	return m.versions[kindName(kind)+asID(key).String()]
+	return m.versions[kindName(kind)+id.Of(key).String()]
 }
 
 // unit returns the model after u, or false if u conflicts.
@@ -82,7 +82,7 @@ func (m model) move(index uint64, plan *logv1.ServicePlan, slot *logv1.SlotPlan)
 	for _, update := range slot.GetUpdates() {
 		// A second decision on a task conflicts if the first changed the task's version.
 		// The generated moves avoid that.
-		sound = sound && !decided[string(update.GetTask())] && m.tasks[asID(update.GetTask())].decided != 0
+		sound = sound && !decided[string(update.GetTask())] && m.tasks[id.Of(update.GetTask())].decided != 0
 		decided[string(update.GetTask())] = true
 		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindTask, Key: update.GetTask(), Version: update.GetVersion()})
 		if update.GetDelete() {
@@ -92,7 +92,7 @@ func (m model) move(index uint64, plan *logv1.ServicePlan, slot *logv1.SlotPlan)
 		u.Operations = append(u.Operations, opDecide(&logv1.Decide{Task: update.GetTask(), Desired: update.GetDesired(), Node: node(update.GetNode()), Reason: update.Reason}))
 	}
 	if k := slot.GetCreate(); k != nil {
-		op := opTask(asID(k.GetTask()), asID(plan.GetService()), asID(node(k.GetNode())), k.GetSlot())
+		op := opTask(id.Of(k.GetTask()), id.Of(plan.GetService()), id.Of(node(k.GetNode())), k.GetSlot())
 		u.Operations = append(u.Operations, op)
 	}
 	if !sound {
@@ -104,16 +104,16 @@ func (m model) move(index uint64, plan *logv1.ServicePlan, slot *logv1.SlotPlan)
 func (m model) operate(index uint64, op *logv1.Operation) bool {
 	switch op := op.GetOp().(type) {
 	case *logv1.Operation_PutNode:
-		m.versions["node"+asID(op.PutNode.GetId()).String()] = index
+		m.versions["node"+id.Of(op.PutNode.GetId()).String()] = index
 	case *logv1.Operation_PutService:
-		m.versions["service"+asID(op.PutService.GetId()).String()] = index
+		m.versions["service"+id.Of(op.PutService.GetId()).String()] = index
 	case *logv1.Operation_CreateTask:
 		return m.create(index, TaskFromProto(op.CreateTask))
 	case *logv1.Operation_Decide:
 		return m.decide(index, op.Decide)
 	case *logv1.Operation_Report:
-		x, st := asID(op.Report.GetTask()), op.Report.GetStatus().GetState()
-		if t, ok := m.tasks[x]; ok && t.node == asID(op.Report.GetNode()) && !t.node.IsZero() && st > t.observed {
+		x, st := id.Of(op.Report.GetTask()), op.Report.GetStatus().GetState()
+		if t, ok := m.tasks[x]; ok && t.node == id.Of(op.Report.GetNode()) && !t.node.IsZero() && st > t.observed {
 			t.observed = st
 			m.tasks[x] = t
 		}
@@ -123,21 +123,21 @@ func (m model) operate(index uint64, op *logv1.Operation) bool {
 			if st == nil {
 				st = &modelv1.TaskStatus{State: seen.GetState()}
 			}
-			x, node := asID(seen.GetTask()), asID(op.Reports.GetNode())
+			x, node := id.Of(seen.GetTask()), id.Of(op.Reports.GetNode())
 			if node.IsZero() {
 				node = m.tasks[x].node
 			}
 			m.operate(index, opReport(x, node, st))
 		}
 	case *logv1.Operation_Delete:
-		return m.remove(op.Delete.GetKind(), asID(op.Delete.GetKey()))
+		return m.remove(op.Delete.GetKind(), id.Of(op.Delete.GetKey()))
 	case *logv1.Operation_Claim:
 		if _, held := m.claims[op.Claim.GetKey()]; held {
 			return false
 		}
-		m.claims[op.Claim.GetKey()] = asID(op.Claim.GetOwner())
+		m.claims[op.Claim.GetKey()] = id.Of(op.Claim.GetOwner())
 	case *logv1.Operation_Release:
-		if o, held := m.claims[op.Release.GetKey()]; !held || o != asID(op.Release.GetOwner()) {
+		if o, held := m.claims[op.Release.GetKey()]; !held || o != id.Of(op.Release.GetOwner()) {
 			return false
 		}
 		delete(m.claims, op.Release.GetKey())
@@ -162,7 +162,7 @@ func (m model) create(index uint64, t *Task) bool {
 }
 
 func (m model) decide(index uint64, d *logv1.Decide) bool {
-	x, node := asID(d.GetTask()), asID(d.GetNode())
+	x, node := id.Of(d.GetTask()), id.Of(d.GetNode())
 	t, ok := m.tasks[x]
 	if !ok {
 		return false
@@ -221,13 +221,13 @@ func (m model) render() string {
 func modelOf(snap *Snapshot) model {
 	m := model{map[string]uint64{}, map[string]id.ID{}, map[id.ID]modelTask{}, nil}
 	for n := range snap.Nodes() {
-		m.versions["node"+asID(n.GetId()).String()] = n.GetMeta().GetVersion()
+		m.versions["node"+id.Of(n.GetId()).String()] = n.GetMeta().GetVersion()
 	}
 	for svc := range snap.Services() {
-		m.versions["service"+asID(svc.GetId()).String()] = svc.GetMeta().GetVersion()
+		m.versions["service"+id.Of(svc.GetId()).String()] = svc.GetMeta().GetVersion()
 	}
 	for c := range snap.ClaimsOn("k", "") {
-		m.claims[c.GetKey()] = asID(c.GetOwner())
+		m.claims[c.GetKey()] = id.Of(c.GetOwner())
 	}
 	for t := range snap.Tasks() {
 		m.tasks[t.ID] = modelTask{t.Service, t.Node, t.Desired, t.Observed, t.DecidedIndex}

@@ -159,7 +159,7 @@ func TestTwoNodesNeverHaveOneNumber(t *testing.T) {
 	if a, b := snap.Node(node1).GetNumber(), snap.Node(num(3)).GetNumber(); a != 1 || b != 2 {
 		t.Errorf("numbers %d and %d, want 1 and 2 for ever", a, b)
 	}
-	if n := snap.NodeByNumber(2); n == nil || asID(n.GetId()) != num(3) || snap.NodeByNumber(9) != nil {
+	if n := snap.NodeByNumber(2); n == nil || id.Of(n.GetId()) != num(3) || snap.NodeByNumber(9) != nil {
 		t.Errorf("node 2 = %v, want the second one, and no node 9", n)
 	}
 }

@@ -38,7 +38,7 @@ func (s *Snapshot) NodeFailures() []*modelv1.NodeFailure {
 	return slices.SortedStableFunc(s.state.failures.all(), func(a, b *modelv1.NodeFailure) int { return cmp.Compare(b.GetLostAt(), a.GetLostAt()) })
 }
 
-// PutNodeFailure writes the failure of a node, which needs feature level 3. It must be new or made from the object that tx read.
+// PutNodeFailure writes the failure of a node. It must be new or made from the object that tx read.
 func (tx *Tx) PutNodeFailure(f *modelv1.NodeFailure) error {
 	if err := tx.checkBase(KindNodeFailure, f.GetId(), f.GetMeta()); err != nil {
 		return err

@@ -95,7 +95,7 @@ func (s *state) newMeta(old *modelv1.Meta) *modelv1.Meta {
 
 // checkID returns a Conflict if key is not a valid id.
 func checkID(kind logv1.Kind, key []byte) *Conflict {
-	if len(key) == id.Size && !asID(key).IsZero() {
+	if len(key) == id.Size && !id.Of(key).IsZero() {
 		return nil
 	}
 	return conflictf(kind, key, "has an id of %d bytes, want %d that are not zero", len(key), id.Size)
@@ -110,7 +110,7 @@ func (s *state) putCluster(c *modelv1.Cluster) *Conflict {
 	}
 	old := s.cluster
 	if old != nil && !bytes.Equal(old.GetId(), c.GetId()) {
-		return conflictf(KindCluster, c.GetId(), "is not the cluster this state belongs to, %s", asID(old.GetId()))
+		return conflictf(KindCluster, c.GetId(), "is not the cluster this state belongs to, %s", id.Of(old.GetId()))
 	}
 	if r := c.GetRoot(); len(r.GetExternal()) > 0 && len(r.GetKey()) > 0 {
 		return conflictf(KindCluster, c.GetId(), "has a root CA with both a key and an external CA")
@@ -147,6 +147,10 @@ func (s *state) nodeSeen(seen *logv1.NodeObservation) {
 	if !ok {
 		return
 	}
+	if reported := seen.GetVolumeGenerations(); len(reported) > 0 { // such an operation has nothing else
+		s.compareGenerations(seen.GetNode(), reported)
+		return
+	}
 	n := proto.CloneOf(old)
 	if seen.GetStatus() != nil {
 		n.Status = seen.GetStatus()
@@ -154,6 +158,7 @@ func (s *state) nodeSeen(seen *logv1.NodeObservation) {
 	if seen.GetDescription() != nil {
 		s.findVolumes(n, seen.GetDescription())
 		n.Description = s.withOwnKeys(old, seen.GetDescription())
+		s.clearOlder(n)
 	}
 	put(s, &s.nodes, n, Change{Kind: KindNode, Key: n.GetId()})
 }
@@ -190,7 +195,7 @@ func (s *state) putMember(m *modelv1.Member) *Conflict {
 }
 
 func memberChange(m *modelv1.Member) Change {
-	return Change{Kind: KindMember, Key: MemberKey(m.GetRaftId()), Node: asID(m.GetNode())}
+	return Change{Kind: KindMember, Key: MemberKey(m.GetRaftId()), Node: id.Of(m.GetNode())}
 }
 
 func (s *state) putService(svc *modelv1.Service) *Conflict {
@@ -202,8 +207,8 @@ func (s *state) putService(svc *modelv1.Service) *Conflict {
 		return conflictf(KindService, svc.GetId(), "cannot become exclusive or cease to be so")
 	}
 	if !sameAttachments(old.GetVirtualAddresses(), svc.GetVirtualAddresses()) {
-		s.releaseAddresses(asID(svc.GetId()), AttachmentsFromProto(old.GetVirtualAddresses()))
-		if bad := s.holdAddresses(asID(svc.GetId()), AttachmentsFromProto(svc.GetVirtualAddresses())); bad != nil {
+		s.releaseAddresses(id.Of(svc.GetId()), AttachmentsFromProto(old.GetVirtualAddresses()))
+		if bad := s.holdAddresses(id.Of(svc.GetId()), AttachmentsFromProto(svc.GetVirtualAddresses())); bad != nil {
 			return bad
 		}
 	}
@@ -218,7 +223,7 @@ func (s *state) putRevision(r *modelv1.Revision) *Conflict {
 	if bad := checkID(KindService, r.GetService()); bad != nil {
 		return bad
 	}
-	key := RevisionKey(asID(r.GetService()), r.GetNumber())
+	key := RevisionKey(id.Of(r.GetService()), r.GetNumber())
 	if _, had := s.revisions.get(r); had {
 		return conflictf(KindRevision, key, "exists already and never changes")
 	}
@@ -228,7 +233,7 @@ func (s *state) putRevision(r *modelv1.Revision) *Conflict {
 }
 
 func revisionChange(r *modelv1.Revision) Change {
-	service := asID(r.GetService())
+	service := id.Of(r.GetService())
 	return Change{Kind: KindRevision, Key: RevisionKey(service, r.GetNumber()), Service: service}
 }
 
@@ -246,33 +251,33 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		}
 		return nil
 	case KindTask:
-		if t, ok := s.task(asID(d.GetKey())); ok {
+		if t, ok := s.task(id.Of(d.GetKey())); ok {
 			return s.removeTask(t)
 		}
 		return nil
 	case KindUser:
-		s.removeUser(asID(d.GetKey()))
+		s.removeUser(id.Of(d.GetKey()))
 		return nil
 	case KindToken:
-		s.removeToken(asID(d.GetKey()))
+		s.removeToken(id.Of(d.GetKey()))
 		return nil
 	case KindNetwork:
-		return s.removeNetwork(asID(d.GetKey()))
+		return s.removeNetwork(id.Of(d.GetKey()))
 	case KindSecret, KindConfig:
-		return s.removeFile(asID(d.GetKey()))
+		return s.removeFile(id.Of(d.GetKey()))
 	case KindVolume:
-		s.removeVolume(asID(d.GetKey()))
+		s.removeVolume(id.Of(d.GetKey()))
 		return nil
 	case KindNodeFailure:
 		s.removeNodeFailure(d.GetKey())
 		return nil
 	case KindTeam:
-		s.removeTeam(asID(d.GetKey()))
+		s.removeTeam(id.Of(d.GetKey()))
 		return nil
 	case KindClusterVolume:
 		return s.removeClusterVolume(d.GetKey())
 	case KindIssuer:
-		s.removeIssuer(asID(d.GetKey()))
+		s.removeIssuer(id.Of(d.GetKey()))
 		return nil
 	case KindNode, KindService:
 		return s.removeOwner(d)
@@ -282,13 +287,13 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 
 // removeOwner deletes a node or a service, unless other objects refer to it.
 func (s *state) removeOwner(d *logv1.Delete) *Conflict {
-	x := asID(d.GetKey())
+	x := id.Of(d.GetKey())
 	if s.version(d.GetKind(), d.GetKey()) == 0 {
 		return nil
 	}
 	snap := Snapshot{state: s}
 	for c := range snap.ClaimsOn(InUse(d.GetKind()), x.String()+"/") {
-		return conflictf(d.GetKind(), d.GetKey(), "is in use by %s", asID(c.GetOwner()))
+		return conflictf(d.GetKind(), d.GetKey(), "is in use by %s", id.Of(c.GetOwner()))
 	}
 	if d.GetKind() == KindNode {
 		if m := snap.MemberByNode(x); m != nil {
@@ -380,10 +385,10 @@ func (s *state) claim(c *modelv1.Claim) *Conflict {
 		return conflictf(KindClaim, key, "has no owner")
 	}
 	if old, had := s.claims.get(c); had {
-		return conflictf(KindClaim, key, "belongs to %s already", asID(old.GetOwner()))
+		return conflictf(KindClaim, key, "belongs to %s already", id.Of(old.GetOwner()))
 	}
 	if other := s.excludingPort(c); other != nil {
-		return conflictf(KindClaim, key, "is excluded by claim %s of %s", other.GetKey(), asID(other.GetOwner()))
+		return conflictf(KindClaim, key, "is excluded by claim %s of %s", other.GetKey(), id.Of(other.GetOwner()))
 	}
 	c.Version = s.index
 	put(s, &s.claims, c, claimChange(c))
@@ -396,7 +401,7 @@ func (s *state) excludingPort(c *modelv1.Claim) *modelv1.Claim {
 	if c.GetKind() != ClaimPort {
 		return nil
 	}
-	if port, ok := strings.CutSuffix(c.GetKey(), "/"+asID(c.GetOwner()).String()); ok {
+	if port, ok := strings.CutSuffix(c.GetKey(), "/"+id.Of(c.GetOwner()).String()); ok {
 		if other, had := s.claims.get(&modelv1.Claim{Kind: ClaimPort, Key: port}); had && !bytes.Equal(other.GetOwner(), c.GetOwner()) {
 			return other
 		}
@@ -414,7 +419,7 @@ func (s *state) excludingPort(c *modelv1.Claim) *modelv1.Claim {
 func (s *state) release(c *modelv1.Claim) *Conflict {
 	old, had := s.claims.get(c)
 	if !had || !bytes.Equal(old.GetOwner(), c.GetOwner()) {
-		return conflictf(KindClaim, ClaimKey(c.GetKind(), c.GetKey()), "does not belong to %s", asID(c.GetOwner()))
+		return conflictf(KindClaim, ClaimKey(c.GetKind(), c.GetKey()), "does not belong to %s", id.Of(c.GetOwner()))
 	}
 	s.dropClaim(old)
 	return nil

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -15,8 +14,8 @@ import (
 
 // putClusterVolume writes a cluster volume, and sets the field used of its attachments.
 func (s *state) putClusterVolume(v *modelv1.ClusterVolume) *Conflict {
-	if featurelevel.OfCluster(s.cluster) < featurelevel.Fifth {
-		return conflictf(KindClusterVolume, v.GetId(), "needs feature level %d", featurelevel.Fifth)
+	if !storesClusterVolumes(s.cluster) {
+		return conflictf(KindClusterVolume, v.GetId(), "needs feature level 5")
 	}
 	old := s.clusterVolume(v.GetId())
 	if bad := cmp.Or(checkID(KindClusterVolume, v.GetId()), s.checkClusterVolume(old, v), s.checkVolumeAttachments(old, v)); bad != nil {
@@ -65,15 +64,15 @@ func (s *state) checkVolumeAttachments(old, v *modelv1.ClusterVolume) *Conflict 
 	}
 	before, nodes := volumeAttachmentsByID(old), map[id.ID]bool{}
 	for _, a := range v.GetAttachments() {
-		node, was := asID(a.GetNode()), before[asID(a.GetId())]
+		node, was := id.Of(a.GetNode()), before[id.Of(a.GetId())]
 		switch {
-		case asID(a.GetId()).IsZero(), a.GetState() < volumespec.Attaching, a.GetState() > volumespec.Detaching:
+		case id.Of(a.GetId()).IsZero(), a.GetState() < volumespec.Attaching, a.GetState() > volumespec.Detaching:
 			return conflictf(KindClusterVolume, v.GetId(), "has an attachment without a valid id and state")
 		case nodes[node]:
 			return conflictf(KindClusterVolume, v.GetId(), "is attached to node %s already", node)
 		case was == nil && s.node(a.GetNode()) == nil:
 			return conflictf(KindNode, a.GetNode(), "does not exist, no volume can be attached to it")
-		case was != nil && (a.GetState() < was.GetState() || asID(was.GetNode()) != node):
+		case was != nil && (a.GetState() < was.GetState() || id.Of(was.GetNode()) != node):
 			return conflictf(KindClusterVolume, v.GetId(), "has an attachment that cannot return to an earlier state or change its node")
 		}
 		nodes[node] = true
@@ -84,7 +83,7 @@ func (s *state) checkVolumeAttachments(old, v *modelv1.ClusterVolume) *Conflict 
 func volumeAttachmentsByID(v *modelv1.ClusterVolume) map[id.ID]*modelv1.VolumeAttachment {
 	all := make(map[id.ID]*modelv1.VolumeAttachment, len(v.GetAttachments()))
 	for _, a := range v.GetAttachments() {
-		all[asID(a.GetId())] = a
+		all[id.Of(a.GetId())] = a
 	}
 	return all
 }
@@ -92,7 +91,7 @@ func volumeAttachmentsByID(v *modelv1.ClusterVolume) map[id.ID]*modelv1.VolumeAt
 // checkUnused returns a Conflict if a task needs the volume or can have it. A task that must stop on a lost node does not
 // count after the end of its attachment.
 func (s *state) checkUnused(v *modelv1.ClusterVolume) *Conflict {
-	for t := range (&Snapshot{state: s}).TasksByClusterVolume(asID(v.GetId())) {
+	for t := range (&Snapshot{state: s}).TasksByClusterVolume(id.Of(v.GetId())) {
 		if t.HoldsReplica() || !t.Terminal() && volumespec.AttachmentTo(v, t.Node[:]) != nil {
 			return conflictf(KindClusterVolume, v.GetId(), "is in use by task %s", t.ID)
 		}
@@ -105,13 +104,13 @@ func (s *state) checkUnused(v *modelv1.ClusterVolume) *Conflict {
 func (s *state) setUsed(old, v *modelv1.ClusterVolume) {
 	before := volumeAttachmentsByID(old)
 	for _, a := range v.GetAttachments() {
-		was := before[asID(a.GetId())]
+		was := before[id.Of(a.GetId())]
 		a.Used = max(a.GetUsed(), was.GetUsed())
 		if a.GetState() != volumespec.Attached || was.GetState() == volumespec.Attached {
 			continue
 		}
-		for t := range (&Snapshot{state: s}).TasksByNode(asID(a.GetNode())) {
-			if slices.Contains(t.ClusterVolumes, asID(v.GetId())) {
+		for t := range (&Snapshot{state: s}).TasksByNode(id.Of(a.GetNode())) {
+			if slices.Contains(t.ClusterVolumes, id.Of(v.GetId())) {
 				a.Used = max(a.GetUsed(), t.CreatedIndex)
 			}
 		}
@@ -155,7 +154,7 @@ func (s *state) removeClusterVolume(key []byte) *Conflict {
 		return bad
 	}
 	drop(s, &s.clusterVolumes, v, Change{Kind: KindClusterVolume, Key: key})
-	s.dropClaimsOf(asID(key))
+	s.dropClaimsOf(id.Of(key))
 	return nil
 }
 

@@ -68,9 +68,9 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 		if bad := s.checkNoVolumeSecret(f.GetId()); bad != nil {
 			return bad
 		}
-		for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), asID(f.GetId()).String()+"/") {
+		for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), id.Of(f.GetId()).String()+"/") {
 			if s.usesFile(s.service(c.GetOwner()), f.GetId()) && !s.isReplacedByDeployment(f) {
-				return conflictf(kind, f.GetId(), "is in use by %s", asID(c.GetOwner()))
+				return conflictf(kind, f.GetId(), "is in use by %s", id.Of(c.GetOwner()))
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func (s *state) removeFile(x id.ID) *Conflict {
 	}
 	kind := KindOfFile(f.GetKind())
 	for c := range (&Snapshot{state: s}).ClaimsOn(InUse(kind), x.String()+"/") {
-		return conflictf(kind, x.Bytes(), "is in use by %s", asID(c.GetOwner()))
+		return conflictf(kind, x.Bytes(), "is in use by %s", id.Of(c.GetOwner()))
 	}
 	if bad := s.checkNoVolumeSecret(x.Bytes()); bad != nil {
 		return bad

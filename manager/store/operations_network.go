@@ -35,9 +35,9 @@ func (s *state) putNetwork(n *modelv1.Network) *Conflict {
 	}
 	if n.GetRemoving() {
 		snap := Snapshot{state: s}
-		for c := range snap.ClaimsOn(InUse(KindNetwork), asID(n.GetId()).String()+"/") {
+		for c := range snap.ClaimsOn(InUse(KindNetwork), id.Of(n.GetId()).String()+"/") {
 			if !s.service(c.GetOwner()).GetRemoving() {
-				return conflictf(KindNetwork, n.GetId(), "is in use by %s", asID(c.GetOwner()))
+				return conflictf(KindNetwork, n.GetId(), "is in use by %s", id.Of(c.GetOwner()))
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func (s *state) removeNetwork(x id.ID) *Conflict {
 	}
 	snap := Snapshot{state: s}
 	for c := range snap.ClaimsOn(InUse(KindNetwork), x.String()+"/") {
-		return conflictf(KindNetwork, x.Bytes(), "is in use by %s", asID(c.GetOwner()))
+		return conflictf(KindNetwork, x.Bytes(), "is in use by %s", id.Of(c.GetOwner()))
 	}
 	for h := range snap.AddressHolders(x) {
 		if !h.Free(s.now) {
@@ -76,7 +76,7 @@ func (s *state) setNodeNumber(op *logv1.NodeNumber) *Conflict {
 		return nil
 	}
 	if other := (&Snapshot{state: s}).NodeByNumber(op.GetNumber()); other != nil {
-		return conflictf(KindNode, op.GetNode(), "cannot have number %d, which node %s has", op.GetNumber(), asID(other.GetId()))
+		return conflictf(KindNode, op.GetNode(), "cannot have number %d, which node %s has", op.GetNumber(), id.Of(other.GetId()))
 	}
 	n := proto.CloneOf(old)
 	n.Number = op.GetNumber()

@@ -5,7 +5,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -146,11 +145,11 @@ func taskChange(t, was *Task) Change {
 // decide writes the fields of a task that managers decide. The desired state never
 // decreases; a lower one is ignored. A placed task never moves to another node.
 func (s *state) decide(d *logv1.Decide) *Conflict {
-	old, ok := s.task(asID(d.GetTask()))
+	old, ok := s.task(id.Of(d.GetTask()))
 	if !ok {
 		return conflictf(KindTask, d.GetTask(), "does not exist")
 	}
-	return s.decideTask(old, taskDecision{desired: d.GetDesired(), node: asID(d.GetNode()), reason: d.Reason})
+	return s.decideTask(old, taskDecision{desired: d.GetDesired(), node: id.Of(d.GetNode()), reason: d.Reason})
 }
 
 // A taskDecision changes the fields of a task that managers control. A nil reason and a zero node keep
@@ -236,8 +235,8 @@ func (s *state) makeIncumbent(t *Task) *Conflict {
 // report merges an agent's report into a task. It never conflicts: it ignores reports for
 // unknown tasks, for tasks of other nodes, and without a change.
 func (s *state) report(r *logv1.Report) {
-	if node := asID(r.GetNode()); !node.IsZero() {
-		s.mergeReport(asID(r.GetTask()), node, r.GetStatus())
+	if node := id.Of(r.GetNode()); !node.IsZero() {
+		s.mergeReport(id.Of(r.GetTask()), node, r.GetStatus())
 	}
 }
 
@@ -302,7 +301,7 @@ func withReadiness(st *modelv1.TaskStatus, r *modelv1.Readiness) *modelv1.TaskSt
 
 // recordRun stores the facts of a new report in t that later reports and reboots would hide.
 func (s *state) recordRun(t *Task) {
-	if featurelevel.OfCluster(s.cluster) < featurelevel.Fourth {
+	if !recordsRuns(s.cluster) {
 		return
 	}
 	switch t.ObservedAt = s.now; t.Observed {

@@ -35,7 +35,7 @@ func (s *state) putToken(t *modelv1.JoinToken) *Conflict {
 		return conflictf(KindToken, t.GetId(), "has permissions that cannot change")
 	case !had:
 		if other := (&Snapshot{state: s}).TokenByHash(t.GetSecretHash()); other != nil {
-			return conflictf(KindToken, t.GetId(), "has the secret of token %s", asID(other.GetId()))
+			return conflictf(KindToken, t.GetId(), "has the secret of token %s", id.Of(other.GetId()))
 		}
 	}
 	t.Meta = s.newMeta(old.GetMeta())

@@ -10,9 +10,9 @@ import (
 // task that breaks it never runs, and fails like any other unhealthy task.
 
 // PortIsReachable reports whether the port that template probes is known to answer at the addresses of the containers of
-// svc. svc is the service before its update to template. Below feature level 6 the result is false, because no task has an answer.
+// svc. svc is the service before its update to template.
 func (s *Snapshot) PortIsReachable(svc *modelv1.Service, template *modelv1.TaskTemplate) bool {
-	service, port := asID(svc.GetId()), probeOf(template).GetPort()
+	service, port := id.Of(svc.GetId()), probeOf(template).GetPort()
 	if port == 0 {
 		return false
 	}
@@ -36,7 +36,7 @@ func (s *Snapshot) MustBeReachable(t *Task) bool {
 // keepsPortReachable reports whether the rule applies to a revision of svc. It applies only to revisions after the current one.
 // A rollback to an earlier revision returns to one that has been current, but a second rollback can lead to a refused update.
 func (s *Snapshot) keepsPortReachable(svc *modelv1.Service, number uint64) bool {
-	r := s.Revision(asID(svc.GetId()), number)
+	r := s.Revision(id.Of(svc.GetId()), number)
 	return number > svc.GetCurrent() && r.GetPortWasReachable() && !probeOf(r.GetTemplate()).GetAllowLoopback()
 }
 

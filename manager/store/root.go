@@ -86,7 +86,7 @@ func RootChain(c *modelv1.Cluster, pin []byte) []*modelv1.RootLink {
 		chain = append(chain, &modelv1.RootLink{Certificate: rotation.GetTo().GetCertificate()})
 	}
 	for i, link := range chain {
-		if d := ca.LoginPin(asID(c.GetId()), link.GetCertificate()); bytes.Equal(d[:], pin) {
+		if d := ca.LoginPin(id.Of(c.GetId()), link.GetCertificate()); bytes.Equal(d[:], pin) {
 			return chain[i:]
 		}
 	}

@@ -76,7 +76,7 @@ func (s *Snapshot) Publisher(p *modelv1.PublishedPort) *modelv1.Service {
 		return s.Service(owner)
 	}
 	for c := range s.ClaimsOn(ClaimPort, PortKey(p)+"/") {
-		return s.Service(asID(c.GetOwner()))
+		return s.Service(id.Of(c.GetOwner()))
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func (s *Snapshot) Claims() iter.Seq[*modelv1.Claim] { return s.state.claims.all
 // Holder returns the owner of (kind, key). ok is false if there is no such claim.
 func (s *Snapshot) Holder(kind, key string) (owner id.ID, ok bool) {
 	c := s.Claim(kind, key)
-	return asID(c.GetOwner()), c != nil
+	return id.Of(c.GetOwner()), c != nil
 }
 
 // ClaimsOwnedBy walks the claims of one owner.

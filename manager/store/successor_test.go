@@ -3,7 +3,6 @@ package store
 import (
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -39,7 +38,7 @@ func release(s *Store, task id.ID) error {
 func storeWithHostPort(t testing.TB) *Store {
 	s, revision := New(), opRevision(web, 1)
 	revision.GetPutRevision().Template.HostPorts = []*modelv1.PublishedPort{{Published: 80}}
-	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: featurelevel.Fourth}), opNode(node1), opNode(node2), opService(web, "web"), revision)
+	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: 4}), opNode(node1), opNode(node2), opService(web, "web"), revision)
 	must(t, s, opTask(task1, web, node1, 1))
 	return s
 }
@@ -87,7 +86,7 @@ func TestATaskThatHasEndedDoesNotTakeOver(t *testing.T) {
 
 func TestATaskKeepsWhenItRanAndThatItsHostRebooted(t *testing.T) {
 	t.Parallel()
-	for level, stored := range map[uint32]bool{featurelevel.Third: false, featurelevel.Fourth: true} {
+	for level, stored := range map[uint32]bool{3: false, 4: true} {
 		s := New()
 		must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: level}), opNode(node1), opService(web, "web"), opRevision(web, 1), opTask(task1, web, node1, 1))
 		must(t, s, opReport(task1, node1, &modelv1.TaskStatus{State: taskstate.Running}))
@@ -114,7 +113,7 @@ func TestAnExclusiveTaskIsNotReleasedAfterANewerOne(t *testing.T) {
 func TestATaskIsInterruptedOnlyWhileItDoesNotServe(t *testing.T) {
 	t.Parallel()
 	s := New()
-	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: featurelevel.Fourth}), opNode(node1), opService(web, "web"), opRevision(web, 1), opTask(task1, web, node1, 1))
+	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: 4}), opNode(node1), opService(web, "web"), opRevision(web, 1), opTask(task1, web, node1, 1))
 	mark := func(desired modelv1.TaskState) func() {
 		return func() {
 			update := &logv1.TaskUpdate{Task: task1.Bytes(), Version: s.Snapshot().Task(task1).DecidedIndex, Desired: desired, TakesOver: desired == taskstate.Running, Interrupted: true}

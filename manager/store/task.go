@@ -148,7 +148,7 @@ func (t *Task) Proto() *modelv1.Task {
 // earlier.
 func TaskFromProto(p *modelv1.Task) *Task {
 	t := &Task{
-		ID: asID(p.GetId()), Service: asID(p.GetService()), Node: asID(p.GetNode()),
+		ID: id.Of(p.GetId()), Service: id.Of(p.GetService()), Node: id.Of(p.GetNode()),
 		Revision: p.GetRevision(), Slot: p.GetSlot(), Run: p.GetRun(),
 		CreatedIndex: p.GetCreatedIndex(), DecidedIndex: p.GetDecidedIndex(),
 		Desired: p.GetDesired(), CreatedAt: p.GetCreatedAt(), DesiredAt: p.GetDesiredAt(),
@@ -193,18 +193,9 @@ func idsToProto(ids []id.ID) (out [][]byte) {
 
 func idsFromProto(all [][]byte) (out []id.ID) {
 	for _, b := range all {
-		out = append(out, asID(b))
+		out = append(out, id.Of(b))
 	}
 	return out
-}
-
-// asID converts b to an id. It returns zero if b is not an id.
-func asID(b []byte) id.ID {
-	x, err := id.FromBytes(b)
-	if err != nil {
-		return id.ID{}
-	}
-	return x
 }
 
 // taskProbes contains tasks for searches by id. Each report and each plan causes several searches, and a probe escapes to the heap.

@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/teamspec"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -72,7 +71,7 @@ func (s *Snapshot) WithheldNames(service id.ID) *modelv1.WithheldNames {
 
 func (s *Snapshot) hasTeams() bool { return s.state.teams.trees[0].Len() > 0 }
 
-// PutTeam writes a team, which needs feature level 4. It must be new or made from the object that tx read.
+// PutTeam writes a team. It must be new or made from the object that tx read.
 func (tx *Tx) PutTeam(t *modelv1.Team) error {
 	if err := tx.checkBase(KindTeam, t.GetId(), t.GetMeta()); err != nil {
 		return err
@@ -84,20 +83,18 @@ func (tx *Tx) PutTeam(t *modelv1.Team) error {
 
 // ExpectAdmissionRules makes the transaction conflict with each change of a team or of the rules for images, also with the first one.
 func (tx *Tx) ExpectAdmissionRules() {
-	if tx.FeatureLevel() >= featurelevel.Fourth {
-		tx.expectBase(KindClaim, ClaimKey(ClaimAdmissionRules, ""))
-	}
+	tx.expectBase(KindClaim, ClaimKey(ClaimAdmissionRules, ""))
 }
 
 // RenewAdmissionRules makes the transaction count as such a change, see ExpectAdmissionRules.
 func (tx *Tx) RenewAdmissionRules() error {
-	return tx.renewClaim(ClaimAdmissionRules, "", asID(tx.Cluster().GetId()))
+	return tx.renewClaim(ClaimAdmissionRules, "", id.Of(tx.Cluster().GetId()))
 }
 
 // RenewTeamUse makes the transaction conflict with each other one that calls it for the team. So two of them cannot
 // pass a limit together.
 func (tx *Tx) RenewTeamUse(t *modelv1.Team) error {
-	return tx.renewClaim(ClaimTeamUse, t.GetSpec().GetName(), asID(t.GetId()))
+	return tx.renewClaim(ClaimTeamUse, t.GetSpec().GetName(), id.Of(t.GetId()))
 }
 
 // renewClaim expects the version of a claim, and gives it a new one.
@@ -142,7 +139,7 @@ func (s *state) lastWrite(team *modelv1.TeamSpec) (index uint64) {
 			return
 		}
 		index = max(index, s.version(kind, key))
-		for c := range snap.ClaimsOn(InUse(kind), asID(key).String()+"/") {
+		for c := range snap.ClaimsOn(InUse(kind), id.Of(key).String()+"/") {
 			index = max(index, c.GetVersion())
 		}
 	}

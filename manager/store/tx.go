@@ -3,7 +3,6 @@ package store
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -138,7 +137,7 @@ func (tx *Tx) PutService(svc *modelv1.Service) error {
 	}
 	svc = proto.CloneOf(svc)
 	svc.Meta = nil
-	if isJob := svc.GetSpec().GetReplicatedJob() != nil || svc.GetSpec().GetGlobalJob() != nil; isJob && tx.FeatureLevel() >= featurelevel.Third {
+	if svc.GetSpec().GetReplicatedJob() != nil || svc.GetSpec().GetGlobalJob() != nil {
 		svc.EditedAfter = tx.base.Index()
 	}
 	return tx.write(KindService, svc.GetId(), &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
@@ -207,7 +206,7 @@ func (tx *Tx) SetNodeNumber(node id.ID, number uint32) error {
 func (tx *Tx) PutRevision(r *modelv1.Revision) error {
 	r = proto.CloneOf(r)
 	r.Meta = nil
-	key := RevisionKey(asID(r.GetService()), r.GetNumber())
+	key := RevisionKey(id.Of(r.GetService()), r.GetNumber())
 	return tx.write(KindRevision, key, &logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: r}})
 }
 
@@ -220,7 +219,7 @@ func (tx *Tx) NodeSeen(s *logv1.NodeObservation) error {
 // object succeeds. An object in use causes a Conflict. Deleting a node also ends the tasks that were kept for its return.
 func (tx *Tx) Delete(kind logv1.Kind, key []byte) error {
 	if kind == KindNode {
-		if err := tx.EndKeptTasks(asID(key), phrase.NodeRemoved, func(*Task) bool { return true }); err != nil {
+		if err := tx.EndKeptTasks(id.Of(key), phrase.NodeRemoved, func(*Task) bool { return true }); err != nil {
 			return err
 		}
 	}

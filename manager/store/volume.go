@@ -77,18 +77,19 @@ func (s *state) putVolume(v *modelv1.Volume) *Conflict {
 	case old != nil && old.GetName() != v.GetName():
 		return conflictf(KindVolume, v.GetId(), "has a name that cannot change")
 	case moved && (v.GetMove() != nil || !IsMoving(old, time.Unix(0, s.now)) || !bytes.Equal(old.GetMove().GetTo(), v.GetNode())):
-		return conflictf(KindVolume, v.GetId(), "is not being moved to node %s", asID(v.GetNode()))
+		return conflictf(KindVolume, v.GetId(), "is not being moved to node %s", id.Of(v.GetNode()))
 	case s.node(v.GetNode()) == nil && (old == nil || moved):
 		return conflictf(KindNode, v.GetNode(), "does not exist, no volume can be on it")
 	}
 	if v.GetRemoving() || v.GetMove() != nil {
-		for t := range snap.TasksByNode(asID(v.GetNode())) {
-			if !t.Terminal() && slices.Contains(t.Volumes, asID(v.GetId())) {
+		for t := range snap.TasksByNode(id.Of(v.GetNode())) {
+			if !t.Terminal() && slices.Contains(t.Volumes, id.Of(v.GetId())) {
 				return conflictf(KindVolume, v.GetId(), "is in use by task %s", t.ID)
 			}
 		}
 	}
 	v.Used = v.GetUsed() || old.GetUsed()
+	v.Generation = max(v.GetGeneration(), old.GetGeneration())
 	// Another node can have a copy as soon as a move has begun.
 	v.Moved = v.GetMoved() || old.GetMoved() || v.GetMove() != nil
 	v.Meta = s.newMeta(old.GetMeta())
@@ -126,12 +127,12 @@ func (s *state) useVolumes(t *Task, planned []*modelv1.Volume) *Conflict {
 		case v.GetRemoving():
 			return conflictf(KindVolume, p.GetId(), "is being removed")
 		case IsMoving(v, time.Unix(0, s.now)):
-			return conflictf(KindVolume, p.GetId(), "is being moved to node %s", asID(v.GetMove().GetTo()))
-		case t.Node.IsZero() || asID(v.GetNode()) != t.Node:
-			return conflictf(KindVolume, p.GetId(), "is on node %s, its task %s cannot be elsewhere", asID(v.GetNode()), t.ID)
+			return conflictf(KindVolume, p.GetId(), "is being moved to node %s", id.Of(v.GetMove().GetTo()))
+		case t.Node.IsZero() || id.Of(v.GetNode()) != t.Node:
+			return conflictf(KindVolume, p.GetId(), "is on node %s, its task %s cannot be elsewhere", id.Of(v.GetNode()), t.ID)
 		}
 		s.settleVolume(v)
-		t.Volumes = append(t.Volumes, asID(v.GetId()))
+		t.Volumes = append(t.Volumes, id.Of(v.GetId()))
 	}
 	return nil
 }
@@ -164,6 +165,6 @@ func (s *state) volumeOf(node id.ID) *modelv1.Volume {
 // isCondemned reports whether a node is being removed because it may be compromised.
 func (s *state) isCondemned(node id.ID) bool {
 	return slices.ContainsFunc(s.cluster.GetCondemnation().GetNodes(), func(n *modelv1.Condemned) bool {
-		return n.GetRemove() && asID(n.GetNode()) == node
+		return n.GetRemove() && id.Of(n.GetNode()) == node
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -22,7 +22,7 @@ import (
 // setHistoryStart records where the history of c began, if it follows another one.
 func (s *state) setHistoryStart(old, c *modelv1.Cluster) {
 	c.HistoryIndex, c.HistoryAt = old.GetHistoryIndex(), old.GetHistoryAt()
-	if len(old.GetHistory()) > 0 && !bytes.Equal(old.GetHistory(), c.GetHistory()) && featurelevel.OfCluster(c) >= featurelevel.Second {
+	if len(old.GetHistory()) > 0 && !bytes.Equal(old.GetHistory(), c.GetHistory()) && recordsHistoryStart(c) {
 		c.HistoryIndex, c.HistoryAt = s.index, s.now
 	}
 }
@@ -39,7 +39,7 @@ func (s *state) awaitsVolumes(n *modelv1.Node) bool {
 // one in this history. n still has its earlier description: if that lists a volume which the state does
 // not know, an operator had ended the pin.
 func (s *state) findVolumes(n *modelv1.Node, d *modelv1.NodeDescription) {
-	first := n.GetVolumesIndex() == 0 && featurelevel.OfCluster(s.cluster) >= featurelevel.Second
+	first := n.GetVolumesIndex() == 0 && readsFirstVolumeList(s.cluster)
 	restored := s.awaitsVolumes(n)
 	if d.GetVolumesUnknown() || !first && !restored {
 		return
@@ -63,15 +63,15 @@ func (s *state) findVolumes(n *modelv1.Node, d *modelv1.NodeDescription) {
 // correctReplaced lets the pins of n follow its list, in which the data x has got a name since the state was saved.
 func (s *state) correctReplaced(n *modelv1.Node, name string, x []byte) {
 	named, data := (&Snapshot{state: s}).VolumeByName(name), s.volume(x)
-	if named == data || checkID(KindVolume, x) != nil || featurelevel.OfCluster(s.cluster) < featurelevel.Fifth {
+	if named == data || checkID(KindVolume, x) != nil || !correctsReplacedVolumes(s.cluster) {
 		return
 	}
 	isSettledHere := func(v *modelv1.Volume) bool { return bytes.Equal(v.GetNode(), n.GetId()) && !AwaitsRename(v) }
 	if isSettledHere(data) {
-		s.removeVolume(asID(x))
+		s.removeVolume(id.Of(x))
 	}
 	if isSettledHere(named) && s.volume(x) == nil {
-		s.removeVolume(asID(named.GetId()))
+		s.removeVolume(id.Of(named.GetId()))
 		// The name and the id are free, so there is no conflict.
 		_ = s.putVolume(&modelv1.Volume{Id: x, Name: name, Labels: named.GetLabels(), Node: n.GetId(), Used: true, Moved: true, Found: true, AlsoOn: named.GetAlsoOn()})
 	}
@@ -80,7 +80,7 @@ func (s *state) correctReplaced(n *modelv1.Node, name string, x []byte) {
 // correctLost corrects the nodes of volumes that n had according to the state, if n does not have them any
 // more and exactly one other node has them.
 func (s *state) correctLost(n *modelv1.Node, d *modelv1.NodeDescription) {
-	for _, v := range slices.Collect((&Snapshot{state: s}).VolumesByNode(asID(n.GetId()))) {
+	for _, v := range slices.Collect((&Snapshot{state: s}).VolumesByNode(id.Of(n.GetId()))) {
 		if others := v.GetAlsoOn(); !v.GetMoved() && len(others) == 1 && !lists(d, v) && lists(s.node(others[0]).GetDescription(), v) {
 			s.correctNode(v, others[0])
 		}
@@ -114,7 +114,7 @@ func (s *state) findVolume(n *modelv1.Node, name string, x []byte, first bool) {
 	moved := v != nil && bytes.Equal(v.GetId(), x)
 	// The pin in the backup has ended since, and n has got a new one.
 	newer := !first || s.mayBeRestoredData(name, x)
-	replaced := newer && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && featurelevel.OfCluster(s.cluster) >= featurelevel.Third
+	replaced := newer && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && findsNewerPins(s.cluster)
 	switch {
 	case v == nil && s.volume(x) == nil:
 		// A conflict means that the id is invalid, or that a cluster volume has the name. The node then keeps the data, and no task gets it.
@@ -136,7 +136,7 @@ const SearchTime = 7 * 24 * time.Hour
 // mayBeRestoredData reports whether the data x of a new node can have replaced the volume with the name after the backup
 // of the state. It is older if a node had it under this name at the time of that backup.
 func (s *state) mayBeRestoredData(name string, x []byte) bool {
-	if featurelevel.OfCluster(s.cluster) < featurelevel.Fifth || s.now-s.cluster.GetHistoryAt() > int64(SearchTime) {
+	if !findsDataOnNewNodes(s.cluster) || s.now-s.cluster.GetHistoryAt() > int64(SearchTime) {
 		return false
 	}
 	for n := range s.nodes.all() {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -29,21 +28,21 @@ func opLists(node id.ID, volumes map[string]id.ID) *logv1.Operation {
 func TestTheFirstListAfterARestoreAddsTheUnknownVolumes(t *testing.T) {
 	t.Parallel()
 	s := small(t)
-	must(t, s, opHistory(featurelevel.Second, "one"))
+	must(t, s, opHistory(2, "one"))
 	must(t, s, opVolume(data1, "known", node1), opLists(node1, map[string]id.ID{"known": data1, "unpinned": num(1002)}))
 	if s.Snapshot().AwaitsVolumes(s.Snapshot().Node(node1)) || s.Snapshot().VolumeByName("unpinned") != nil {
 		t.Error("the first history waits for lists of volumes, or adds volumes from them")
 	}
 
-	must(t, s, opHistory(featurelevel.Second, "two"))
+	must(t, s, opHistory(2, "two"))
 	must(t, s, opSeen(node1, nil, &modelv1.NodeDescription{VolumesUnknown: true}))
 	if !s.Snapshot().AwaitsVolumes(s.Snapshot().Node(node1)) {
 		t.Error("a node that could not list its volumes counts as one that did")
 	}
-	must(t, s, opHistory(featurelevel.Second, "three"), opLists(node2, nil))
+	must(t, s, opHistory(2, "three"), opLists(node2, nil))
 	must(t, s, opLists(node1, map[string]id.ID{"known": data1, "new": num(1003)}))
 	v := s.Snapshot().VolumeByName("new")
-	if asID(v.GetId()) != num(1003) || asID(v.GetNode()) != node1 || !v.GetUsed() || !v.GetFound() {
+	if id.Of(v.GetId()) != num(1003) || id.Of(v.GetNode()) != node1 || !v.GetUsed() || !v.GetFound() {
 		t.Errorf("volume %v, want the one that node %s has", v, node1)
 	}
 	if s.Snapshot().VolumeByName("known").GetFound() || s.Snapshot().AwaitsVolumes(s.Snapshot().Node(node1)) {
@@ -61,8 +60,8 @@ func TestTheFirstListAfterARestoreAddsTheUnknownVolumes(t *testing.T) {
 func TestAPinThatEndedBeforeTheBackupStaysEnded(t *testing.T) {
 	t.Parallel()
 	s, volumes := small(t), map[string]id.ID{"db": data1}
-	must(t, s, opHistory(featurelevel.Second, "one"), opLists(node1, volumes))
-	must(t, s, opHistory(featurelevel.Second, "two"))
+	must(t, s, opHistory(2, "one"), opLists(node1, volumes))
+	must(t, s, opHistory(2, "two"))
 	must(t, s, opLists(node1, volumes))
 	if v := s.Snapshot().VolumeByName("db"); v != nil {
 		t.Errorf("the restored swarm has pinned %v again", v)
@@ -72,12 +71,12 @@ func TestAPinThatEndedBeforeTheBackupStaysEnded(t *testing.T) {
 func TestDataOnTwoNodesIsKeptUntilATaskIsPlaced(t *testing.T) {
 	t.Parallel()
 	s := small(t)
-	must(t, s, opHistory(featurelevel.Second, "one"))
-	must(t, s, opHistory(featurelevel.Second, "two"))
+	must(t, s, opHistory(2, "one"))
+	must(t, s, opHistory(2, "two"))
 	must(t, s, opLists(node1, map[string]id.ID{"db": data1}))
 	must(t, s, opLists(node2, map[string]id.ID{"db": data2}))
 	v := s.Snapshot().VolumeByName("db")
-	if asID(v.GetNode()) != node1 || !slices.EqualFunc(v.GetAlsoOn(), []id.ID{node2}, func(b []byte, x id.ID) bool { return asID(b) == x }) {
+	if id.Of(v.GetNode()) != node1 || !slices.EqualFunc(v.GetAlsoOn(), []id.ID{node2}, func(b []byte, x id.ID) bool { return id.Of(b) == x }) {
 		t.Errorf("volume %v, want both nodes", v)
 	}
 	if err := place(s, task1, 1, node1, data1, ""); err != nil {
@@ -106,12 +105,12 @@ func TestARestoreFindsAVolumeThatHasMoved(t *testing.T) {
 		{"it has not moved", []*logv1.Operation{opLists(node2, none), opLists(node1, has)}, node1, 0},
 	} {
 		s := small(t)
-		must(t, s, opHistory(featurelevel.Second, "one"), opVolume(data1, "db", node1), opLists(node1, has))
-		must(t, s, opHistory(featurelevel.Second, "two"))
+		must(t, s, opHistory(2, "one"), opVolume(data1, "db", node1), opLists(node1, has))
+		must(t, s, opHistory(2, "two"))
 		for _, op := range tt.lists {
 			must(t, s, op)
 		}
-		if v := s.Snapshot().Volume(data1); asID(v.GetNode()) != tt.want || len(v.GetAlsoOn()) != tt.also {
+		if v := s.Snapshot().Volume(data1); id.Of(v.GetNode()) != tt.want || len(v.GetAlsoOn()) != tt.also {
 			t.Errorf("%s: volume %v, want node %s and %d others", tt.name, v, tt.want, tt.also)
 		}
 	}
@@ -121,11 +120,11 @@ func TestAHostThatJoinedAgainOffersItsVolumes(t *testing.T) {
 	t.Parallel()
 	down := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}
 	s, known, volumes := small(t), num(20), map[string]id.ID{"db": data1, "unpinned": data2}
-	must(t, s, opHistory(featurelevel.Second, "one"), opNode(known), opLists(known, nil))
+	must(t, s, opHistory(2, "one"), opNode(known), opLists(known, nil))
 	must(t, s, opVolume(data1, "db", node1), opLists(node1, volumes))
 	wantOn := func(when string, node id.ID) {
 		t.Helper()
-		if v := s.Snapshot().VolumeByName("db"); asID(v.GetNode()) != node || asID(v.GetId()) != data1 {
+		if v := s.Snapshot().VolumeByName("db"); id.Of(v.GetNode()) != node || id.Of(v.GetId()) != data1 {
 			t.Errorf("%s, the volume is %v, want %s on node %s", when, v, data1, node)
 		}
 		if s.Snapshot().VolumeByName("unpinned") != nil {
@@ -153,7 +152,7 @@ func TestAHostThatJoinedAgainOffersItsVolumes(t *testing.T) {
 func TestAnOldCopyIsNotOffered(t *testing.T) {
 	t.Parallel()
 	s := small(t)
-	must(t, s, opHistory(featurelevel.Second, "one"), opVolume(data1, "db", node1))
+	must(t, s, opHistory(2, "one"), opVolume(data1, "db", node1))
 	to := &modelv1.VolumeMove{To: node2.Bytes(), Until: math.MaxInt64}
 	if err := errors.Join(putVolumeWith(s, func(v *modelv1.Volume) { v.Move = to }),
 		putVolumeWith(s, func(v *modelv1.Volume) { v.Node, v.Move = node2.Bytes(), nil })); err != nil {
@@ -161,16 +160,16 @@ func TestAnOldCopyIsNotOffered(t *testing.T) {
 	}
 	again := num(21)
 	must(t, s, opSeen(node2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}, nil), opNode(again), opLists(again, map[string]id.ID{"db": data1}))
-	if v := s.Snapshot().Volume(data1); asID(v.GetNode()) != node2 {
-		t.Errorf("the volume is on node %s, want %s", asID(v.GetNode()), node2)
+	if v := s.Snapshot().Volume(data1); id.Of(v.GetNode()) != node2 {
+		t.Errorf("the volume is on node %s, want %s", id.Of(v.GetNode()), node2)
 	}
 }
 
 func TestARestoreAtFeatureLevelOneWaitsForNoNode(t *testing.T) {
 	t.Parallel()
 	s := New()
-	must(t, s, opHistory(featurelevel.First, "one"), opNode(node1))
-	must(t, s, opHistory(featurelevel.First, "two"))
+	must(t, s, opHistory(1, "one"), opNode(node1))
+	must(t, s, opHistory(1, "two"))
 	must(t, s, opLists(node1, map[string]id.ID{"db": data1}))
 	if snap := s.Snapshot(); snap.Cluster().GetHistoryIndex() != 0 || snap.Node(node1).GetVolumesIndex() != 0 || snap.VolumeByName("db") != nil {
 		t.Errorf("cluster %v, node %v: want the state of feature level 1", snap.Cluster(), snap.Node(node1))

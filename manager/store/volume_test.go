@@ -42,7 +42,7 @@ func TestTheEntryThatPlacesATaskPinsItsVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := s.Snapshot().VolumeByName("db")
-	if asID(v.GetId()) != data1 || asID(v.GetNode()) != node1 || v.GetUsed() {
+	if id.Of(v.GetId()) != data1 || id.Of(v.GetNode()) != node1 || v.GetUsed() {
 		t.Errorf("volume %v, want %s on node %s, not used yet", v, data1, node1)
 	}
 	for what, err := range map[string]error{
@@ -118,7 +118,7 @@ func TestTheRemovalOfACompromisedNodeDoesNotWaitForItsVolumes(t *testing.T) {
 	must(t, s, opVolume(data1, "db", node1), opPutCluster(&modelv1.Cluster{
 		Id: num(500).Bytes(), Condemnation: &modelv1.Condemnation{Nodes: []*modelv1.Condemned{{Node: node1.Bytes(), Remove: true}}}}))
 	must(t, s, opDelete(KindNode, node1.Bytes()))
-	if v := s.Snapshot().VolumeByName("db"); asID(v.GetNode()) != node1 {
+	if v := s.Snapshot().VolumeByName("db"); id.Of(v.GetNode()) != node1 {
 		t.Errorf("volume %v, want it to stay on the removed node, so that no task starts without the data", v)
 	}
 }
@@ -139,7 +139,7 @@ func TestTwoLeadersNeverPinAVolumeTwice(t *testing.T) {
 				_ = place(s, num(2000+n), n+1, node, num(3000+n), name)
 			}
 			for v := range s.Snapshot().Volumes() {
-				known[v.GetName()] = asID(v.GetId())
+				known[v.GetName()] = id.Of(v.GetId())
 			}
 		}
 		snap := s.Snapshot()
@@ -152,7 +152,7 @@ func TestTwoLeadersNeverPinAVolumeTwice(t *testing.T) {
 		}
 		for task := range snap.Tasks() {
 			for _, x := range task.Volumes {
-				if v := snap.Volume(x); asID(v.GetNode()) != task.Node {
+				if v := snap.Volume(x); id.Of(v.GetNode()) != task.Node {
 					rt.Fatalf("task %s is on node %s, its volume %v is not", task.ID, task.Node, v)
 				}
 			}
@@ -213,7 +213,7 @@ func TestAMoveKeepsTasksFromAVolume(t *testing.T) {
 	if err := errors.Join(putVolumeWith(s, begin(math.MaxInt64)), putVolumeWith(s, end)); err != nil {
 		t.Fatal(err)
 	}
-	if v := s.Snapshot().Volume(data1); asID(v.GetNode()) != node2 || !v.GetUsed() {
+	if v := s.Snapshot().Volume(data1); id.Of(v.GetNode()) != node2 || !v.GetUsed() {
 		t.Errorf("volume %v, want it on the other node", v)
 	}
 	for v := range s.Snapshot().VolumesByNode(node1) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -26,11 +26,8 @@ func (s *Snapshot) HasUnpinned() bool {
 	return false
 }
 
-// MarkUnpinned marks the name of a volume, or renews its mark. It does nothing below feature level 5.
+// MarkUnpinned marks the name of a volume, or renews its mark.
 func (tx *Tx) MarkUnpinned(name string) (err error) {
-	if tx.FeatureLevel() < featurelevel.Fifth {
-		return nil
-	}
 	team := tx.TeamOf(name)
 	marks := slices.DeleteFunc(slices.Collect(tx.ClaimsOn(ClaimUnpinned, "")), func(c *modelv1.Claim) bool {
 		return tx.TeamOf(c.GetKey()) != team || c.GetKey() == name
@@ -39,7 +36,7 @@ func (tx *Tx) MarkUnpinned(name string) (err error) {
 		oldest := slices.MinFunc(marks, func(a, b *modelv1.Claim) int { return cmp.Compare(a.GetVersion(), b.GetVersion()) })
 		err = tx.ClearUnpinned(oldest.GetKey())
 	}
-	return errors.Join(err, tx.ClearUnpinned(name), tx.Claim(ClaimUnpinned, name, asID(tx.Cluster().GetId())))
+	return errors.Join(err, tx.ClearUnpinned(name), tx.Claim(ClaimUnpinned, name, id.Of(tx.Cluster().GetId())))
 }
 
 // ClearUnpinned removes the mark of a name, if it has one.

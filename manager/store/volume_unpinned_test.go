@@ -7,15 +7,16 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// withShopAndBank returns a store at a feature level, with the teams shop and bank.
-func withShopAndBank(t *testing.T, level uint32) *Store {
+// withShopAndBank returns a store with the teams shop and bank.
+func withShopAndBank(t *testing.T) *Store {
 	t.Helper()
 	s := New()
-	must(t, s, opCluster(501), &logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+	must(t, s, opCluster(501), &logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Floor}}})
 	for name, n := range map[string]uint64{"shop": 801, "bank": 802} {
 		team := &modelv1.Team{Id: num(n).Bytes(), Spec: &modelv1.TeamSpec{Name: name, Stacks: []string{name}}}
 		must(t, s, &logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: team}}, opClaim(ClaimTeamStack, name, num(n)))
@@ -54,20 +55,18 @@ func wantUnpinned(t *testing.T, snap *Snapshot, want bool, names ...string) {
 	}
 }
 
-func TestNamesAreMarkedAsUnpinnedFromFeatureLevelFive(t *testing.T) {
+func TestANameCanBeMarkedAsUnpinnedTwice(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[uint32]bool{featurelevel.Fourth: false, featurelevel.Fifth: true} {
-		s := withShopAndBank(t, level)
-		markUnpinned(t, s, "", "db", "db") // a repetition is no conflict
-		if got := s.Snapshot().HasUnpinned(); got != want {
-			t.Errorf("level %d has a mark: %v, want %v", level, got, want)
-		}
+	s := withShopAndBank(t)
+	markUnpinned(t, s, "", "db", "db")
+	if !s.Snapshot().HasUnpinned() {
+		t.Error("got no mark, want one")
 	}
 }
 
 func TestATeamReadsAndClearsOnlyItsOwnUnpinnedNames(t *testing.T) {
 	t.Parallel()
-	s := withShopAndBank(t, featurelevel.Fifth)
+	s := withShopAndBank(t)
 	markUnpinned(t, s, "", "shop_db", "bank_db", "db")
 	shop := s.Snapshot().ForTeams([]string{"shop"})
 	wantUnpinned(t, shop, true, "shop_db")
@@ -86,9 +85,9 @@ func TestATeamReadsAndClearsOnlyItsOwnUnpinnedNames(t *testing.T) {
 
 func TestATeamWritesNoClaimOfTheClusterExceptItsUnpinnedNames(t *testing.T) {
 	t.Parallel()
-	s := withShopAndBank(t, featurelevel.Fifth)
+	s := withShopAndBank(t)
 	markUnpinned(t, s, "bank", "bank_db")
-	cluster := asID(s.Snapshot().Cluster().GetId())
+	cluster := id.Of(s.Snapshot().Cluster().GetId())
 	for what, fn := range map[string]func(*Tx) error{
 		"a name of another team":      func(tx *Tx) error { return tx.MarkUnpinned("bank_logs") },
 		"a name outside of teams":     func(tx *Tx) error { return tx.MarkUnpinned("shopping") },
@@ -110,13 +109,13 @@ func TestAtTheLimitAnUnpinnedNameReplacesTheOldestOfItsTeam(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := withShopAndBank(t, featurelevel.Fifth)
+			s := withShopAndBank(t)
 			oldest, last, extra := tt.prefix+"oldest", tt.prefix+"last", tt.prefix+"extra"
 			markUnpinned(t, s, "", "bank_db", tt.other, oldest)
 			kept := []string{"bank_db", tt.other, last, extra}
 			for i := range MaxUnpinned - 2 {
 				volume := fmt.Sprint(tt.prefix, i)
-				must(t, s, opClaim(ClaimUnpinned, volume, asID(s.Snapshot().Cluster().GetId())))
+				must(t, s, opClaim(ClaimUnpinned, volume, id.Of(s.Snapshot().Cluster().GetId())))
 				kept = append(kept, volume)
 			}
 			markUnpinned(t, s, tt.caller, last, last) // a repetition needs no room

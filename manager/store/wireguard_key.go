@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -25,13 +25,13 @@ func orderByKey(key func(*modelv1.Node) []byte) order[*modelv1.Node] {
 // WireGuard keys before, it removes that key and adds the reason, which operators see as a
 // condition. Otherwise a node could take the packets of another one.
 func (s *state) withOwnKeys(old *modelv1.Node, d *modelv1.NodeDescription) *modelv1.NodeDescription {
-	if featurelevel.OfCluster(s.cluster) < featurelevel.Second {
-		return d // see the comment at the top of apply_level.go
+	if !dropsDuplicateKeys(s.cluster) {
+		return d
 	}
 	for _, key := range []*[]byte{&d.WireguardKey, &d.WireguardNextKey} {
 		if first := s.otherWithKey(old, *key); first != nil {
 			*key = nil
-			d.NetworkFault = fmt.Sprintf("node %s has reported the WireGuard key of this host first; if this host is a copy of that one, run \"ctl swarm leave\" and \"ctl swarm join\" on it", asID(first.GetId()))
+			d.NetworkFault = fmt.Sprintf("node %s has reported the WireGuard key of this host first; if this host is a copy of that one, run \"ctl swarm leave\" and \"ctl swarm join\" on it", id.Of(first.GetId()))
 		}
 	}
 	return d

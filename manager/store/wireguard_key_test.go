@@ -8,7 +8,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -42,7 +41,7 @@ func TestANodeCannotTakeTheWireGuardKeyOfAnother(t *testing.T) {
 		{"c", "d", "c,d"},
 		{"d", "", "d,"},
 	} {
-		s := withKeys(t, featurelevel.Second)
+		s := withKeys(t, 2)
 		must(t, s, opKeys(node2, test.key, test.next))
 		fault := s.Snapshot().Node(node2).GetDescription().GetNetworkFault()
 		if got := keysOf(s, node2); got != test.want || keysOf(s, node1) != "a,b" {
@@ -56,7 +55,7 @@ func TestANodeCannotTakeTheWireGuardKeyOfAnother(t *testing.T) {
 
 func TestANodeKeepsItsWireGuardKeysAndReleasesThemWhenItIsDeleted(t *testing.T) {
 	t.Parallel()
-	s := withKeys(t, featurelevel.Second)
+	s := withKeys(t, 2)
 	must(t, s, opKeys(node2, "a", ""), opKeys(node1, "a", "b"), opKeys(node1, "b", ""))
 	if keysOf(s, node1) != "b," || keysOf(s, node2) != "," {
 		t.Errorf("keys %q and %q; want that the first node has b", keysOf(s, node1), keysOf(s, node2))
@@ -71,7 +70,7 @@ func TestANodeKeepsItsWireGuardKeysAndReleasesThemWhenItIsDeleted(t *testing.T) 
 // released version.
 func TestOlderManagersApplyWireGuardKeysAlike(t *testing.T) {
 	t.Parallel()
-	s := withKeys(t, featurelevel.First)
+	s := withKeys(t, 1)
 	must(t, s, opKeys(node2, "a", "b"))
 	if keysOf(s, node2) != "a,b" {
 		t.Errorf("keys %q; want those that the node reports", keysOf(s, node2))
@@ -81,7 +80,7 @@ func TestOlderManagersApplyWireGuardKeysAlike(t *testing.T) {
 func TestWireGuardKeysAreUniqueInAnyHistory(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
-		s := withKeys(t, featurelevel.Second)
+		s := withKeys(t, 2)
 		nodes := []id.ID{node1, node2, num(77)}
 		must(t, s, opNode(nodes[2]))
 		for range rapid.IntRange(1, 30).Draw(r, "reports") {
@@ -94,10 +93,10 @@ func TestWireGuardKeysAreUniqueInAnyHistory(t *testing.T) {
 					next++
 				}
 				for _, key := range []string{string(d.GetWireguardKey()), string(d.GetWireguardNextKey())} {
-					if other, taken := owners[key]; taken && key != "" && other != asID(n.GetId()) {
-						r.Fatalf("nodes %s and %s have the key %s", other, asID(n.GetId()), key)
+					if other, taken := owners[key]; taken && key != "" && other != id.Of(n.GetId()) {
+						r.Fatalf("nodes %s and %s have the key %s", other, id.Of(n.GetId()), key)
 					}
-					owners[key] = asID(n.GetId())
+					owners[key] = id.Of(n.GetId())
 				}
 			}
 			if got := len(slices.Collect(s.Snapshot().NodesWithNextKey())); got != next || s.Snapshot().HasNextKeys() != (next > 0) {

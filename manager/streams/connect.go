@@ -9,7 +9,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -112,9 +111,6 @@ func (s *Server) request(ctx context.Context, r *dispatchv1.DialRequest) (change
 		return changed, err
 	}
 	_, err = dispatchv1.NewStreamsClient(conn).Dial(ctx, r)
-	if errdefs.IsNotImplemented(err) {
-		err = rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "the leader runs an older version, which does not connect managers with nodes"), "upgrade all managers first")
-	}
 	return changed, err
 }
 
@@ -139,8 +135,6 @@ func checkNode(n *modelv1.Node) error {
 		return nodeError(n, "has not been accepted yet")
 	case n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN:
 		return nodeError(n, "is down: "+cmp.Or(n.GetStatus().GetMessage(), "no heartbeat"))
-	case n.GetDescription().GetVersion() != "" && featurelevel.OfNode(n.GetDescription()) < featurelevel.Second: // a new node has no description yet
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "node %s runs an older version, which cannot answer", name(n)), "upgrade the node first")
 	}
 	return nil
 }

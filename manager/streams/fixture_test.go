@@ -69,7 +69,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		f := &fixture{
 			T: t, ctx: ctx, managers: map[id.ID]*manager{}, list: &cav1.ManagerList{}, handlers: map[dispatchv1.StreamKind]agent.Handler{},
 			leader: num(1), changed: make(chan struct{}), session: num(2),
-			record: &modelv1.Node{Id: node.Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev04", Version: "v1", FeatureLevel: featurelevel.Third}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}},
+			record: &modelv1.Node{Id: node.Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev04", Version: "v1", FeatureLevel: featurelevel.Floor}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}},
 		}
 		var running sync.WaitGroup
 		for n := range byte(3) {

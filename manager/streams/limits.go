@@ -6,7 +6,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -19,8 +18,6 @@ const (
 	// as many answers on a connection of a worker.
 	maxStreams     = 4096
 	maxNodeStreams = rpc.WorkerAnswers
-	// maxOlderStreams is maxNodeStreams for an agent of feature level 2, which has at most 128 streams to all managers.
-	maxOlderStreams = 24
 )
 
 // Callers have shares of both limits. So a dashboard that follows the logs of all containers leaves room for other callers, and
@@ -104,17 +101,9 @@ func (c counts) check(all, here place, n *modelv1.Node) error {
 	case c[all] >= maxStreams*quarters/4:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "%s %d streams to nodes open, which is the limit", whose, c[all]),
 			"end other commands that follow tasks, or use another manager")
-	case c[here] >= nodeStreams(n)*quarters/4:
+	case c[here] >= maxNodeStreams*quarters/4:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "%s %d streams to node %s open, which is the limit", whose, c[here], name(n)),
 			"end other commands that follow tasks there, or use another manager")
 	}
 	return nil
-}
-
-// nodeStreams returns how many streams this manager may have open to a node.
-func nodeStreams(n *modelv1.Node) int {
-	if featurelevel.OfNode(n.GetDescription()) < featurelevel.Third {
-		return maxOlderStreams
-	}
-	return maxNodeStreams
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -48,16 +47,6 @@ func TestTheStreamsToANodeAreLimited(t *testing.T) {
 		open[0].Close()
 		synctest.Wait()
 		f.open(f.ctx, num(1))
-	})
-}
-
-func TestAnOlderAgentGetsFewerStreams(t *testing.T) {
-	withFixture(t, func(f *fixture) {
-		f.handle(echo)
-		f.set(func() { f.record.Description.FeatureLevel = featurelevel.Second })
-		if open := f.openAll(f.ctx, kind); len(open) != maxOlderStreams {
-			t.Errorf("%d streams to an agent with room for 128 from all managers are open, want %d", len(open), maxOlderStreams)
-		}
 	})
 }
 

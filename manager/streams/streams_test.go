@@ -291,7 +291,6 @@ func TestANodeThatCannotAnswerIsNamedWithTheReason(t *testing.T) {
 				n.Status.State, n.Status.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "session broken"
 			}, "node dev04 has not answered for 5s: session broken", answerTimeout},
 			{func(n *modelv1.Node) { n.Status.State, n.Status.Message = modelv1.NodeState_NODE_STATE_READY, "" }, "node dev04 has not answered for 5s: it has no session with a manager", answerTimeout},
-			{func(n *modelv1.Node) { n.Description.FeatureLevel = 0 }, "node dev04 runs an older version, which cannot answer", 0},
 		}
 		for _, tt := range tests {
 			f.set(func() { tt.change(f.record) })

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -19,10 +18,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
-
-func (m *manager) raiseToSixthLevel() {
-	m.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-}
 
 // members stores the service pg, and returns its tasks db1 and db2. They have revision 1, while the target has another host name.
 func (m *manager) members() (db1, db2 id.ID) {
@@ -92,7 +87,6 @@ func (w writesTo) Write(p []byte) (int, error) { return w.writer.Write(p) }
 func TestAMemberVerifiesAnotherByItsHostNameAndNotByASiblingsName(t *testing.T) {
 	t.Parallel()
 	m := newManager(t)
-	m.raiseToSixthLevel()
 	db1, db2 := m.members()
 	clients, roots := m.renew(db1)
 	servers, _ := m.renew(db2)
@@ -127,12 +121,10 @@ func TestEachRenewalDecidesAgainOnTheHostName(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantNames("with older managers", db2, "pg tasks.pg")
-	m.raiseToSixthLevel()
 	for _, similar := range []string{"d", "db", "db22", "Db3"} {
 		create(similar)
 	}
-	wantNames("at level 6", db2, "pg tasks.pg db2")
+	wantNames("beside similar names", db2, "pg tasks.pg db2")
 	create("dB2")
 	wantNames("with a service of that name", db2, "pg tasks.pg")
 	wantNames("the sibling", db1, "pg tasks.pg db1")

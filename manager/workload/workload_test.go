@@ -19,6 +19,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/claims"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -52,7 +53,7 @@ func newManager(t *testing.T) *manager {
 	m := &manager{T: t, catchUp: func() error { return nil }, events: make(chan []*logv1.AuditEvent, 1)}
 	_, m.db, m.raft = storetest.New()
 	m.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: id.New().Bytes(), FeatureLevel: 4, Spec: &modelv1.ClusterSpec{ServiceCerts: &modelv1.ServiceCertSettings{TrustDomain: "example.test"}},
+		Id: id.New().Bytes(), FeatureLevel: featurelevel.Floor, Spec: &modelv1.ClusterSpec{ServiceCerts: &modelv1.ServiceCertSettings{TrustDomain: "example.test"}},
 	}}})
 	for _, node := range []id.ID{nodeA, nodeB} {
 		m.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: node.Bytes(), Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED}}})
@@ -142,7 +143,6 @@ func TestOnlyATaskThatAsksForALoginGetsATokenForItsSwarm(t *testing.T) {
 	if resp, err := m.sign(nodeA, m.running()); err != nil || resp.GetLogin() != nil {
 		t.Errorf("without the option: got a login, or the error %v", err)
 	}
-	m.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 	job := m.service("renew", &modelv1.ServiceIdentity{Login: true})
 	resp, err := m.sign(nodeA, m.task(id.New(), job, taskstate.Running, taskstate.Running))
 	if err != nil {

@@ -30,11 +30,12 @@ Checks a release of Skep, and runs its "ctl install" as root.
   --unsigned      check only the sums, not the signature
   --previous      also install a version that is older than the installed one
   --no-start      do not start or restart the daemon now
+  --force         upgrade a manager although its swarm or one of the nodes is older than the previous release
 EOF
 	}
 
 	read_options() {
-		chosen='' unsigned='' previous='' no_start=''
+		chosen='' unsigned='' previous='' no_start='' force=''
 		while [ $# -gt 0 ]; do
 			case $1 in
 			--from=* | --key=*) option=$1 && shift && set -- "${option%%=*}" "${option#*=}" "$@" && continue ;;
@@ -46,6 +47,7 @@ EOF
 			--unsigned) unsigned=yes ;;
 			--previous) previous=yes ;;
 			--no-start) no_start=--no-start ;;
+			--force) force=--force ;;
 			-h | --help) usage && exit ;;
 			*) misuse "there is no option $1" ;;
 			esac
@@ -184,5 +186,5 @@ EOF
 	get_listed "$program.gz" $max_program
 	gzip -dc <"$dir/$program.gz" >"$dir/ctl" || die "cannot unpack the program in $dir: set TMPDIR to a directory with 200 MB free"
 	chmod 755 "$dir/ctl"
-	$sudo "$dir/ctl" install $no_start </dev/null
+	$sudo "$dir/ctl" install $no_start $force </dev/null
 }

@@ -121,8 +121,8 @@ virtualtime: $(GOTESTSUM) ## whole nodes with the virtual time of testing/syncte
 cli: $(GOTESTSUM) $(CFSSL) $(DOCKER) $(VERIFY) ## scripts that run ctl, most with real daemons
 	$(call phase,cli,PATH="$(dir $(VERIFY)):$(dir $(CFSSL)):$$PATH:$(dir $(DOCKER))" $(call gotest,cli) -count=1 ./integration/cli)
 
-released: $(GOTESTSUM) ## data and clients of the released versions still work
-	$(call phase,released,$(call gotest,released) -count=1 ./integration/released)
+released: $(RESTIC) $(GOTESTSUM) ## data and clients of the released versions still work
+	$(call phase,released,SKEP_RESTIC=$(RESTIC) $(call gotest,released) -count=1 ./integration/released)
 
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security)

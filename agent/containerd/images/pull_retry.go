@@ -9,13 +9,13 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"github.com/skep-project/skep/internal/wait"
 )
 
 const (
 	// maxAttempts limits the attempts in a row that receive nothing new. The error of the last one rejects the task.
 	maxAttempts = 5
-	// firstPause is the pause after the first failed attempt. Each further one is twice as long.
-	firstPause = 500 * time.Millisecond
 	// maxPause limits the pause that a registry can ask for with Retry-After. A longer one rejects the task at once.
 	maxPause = 15 * time.Second
 	// lastAttemptTime must be left of the caller's time after a pause. Otherwise the caller gets the error at once, and not a
@@ -25,6 +25,9 @@ const (
 	// layers. A registry that stops sending fails much earlier (see registry.go).
 	stallInterval = 30 * time.Minute
 )
+
+// pullBackoff has the pauses between the attempts of a pull.
+var pullBackoff = wait.Backoff{First: 500 * time.Millisecond, Max: maxPause}
 
 // errStalled ends a pull that makes no progress.
 var errStalled = errors.New("the pull has made no progress for " + stallInterval.String())
@@ -73,7 +76,7 @@ func isBroken(err error) bool {
 // pauseAfter waits before the attempt that follows a number of failures, the last one with err. It returns false if there is
 // no time for that attempt.
 func pauseAfter(ctx context.Context, failures int, err error) bool {
-	pause := firstPause << (failures - 1)
+	pause := pullBackoff.After(failures)
 	if limit, ok := errors.AsType[rateLimit](err); ok {
 		pause = max(pause, time.Until(limit.until))
 	}

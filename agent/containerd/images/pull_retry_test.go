@@ -32,8 +32,8 @@ func TestOnlyPassingErrorsAreRetried(t *testing.T) {
 		attempts  uint64
 		atLeast   time.Duration
 	}{
-		{name: "one 502", errs: []error{badGateway, nil}, attempts: 2, atLeast: firstPause},
-		{name: "one 429", errs: []error{rateLimit{}, nil}, attempts: 2, atLeast: firstPause},
+		{name: "one 502", errs: []error{badGateway, nil}, attempts: 2, atLeast: pullBackoff.First},
+		{name: "one 429", errs: []error{rateLimit{}, nil}, attempts: 2, atLeast: pullBackoff.First},
 		{name: "one reset", errs: []error{reset, nil}, attempts: 2},
 		{name: "one short answer", errs: []error{io.ErrUnexpectedEOF, nil}, attempts: 2},
 		{name: "a short Retry-After", errs: []error{rateLimit{until: begin.Add(maxPause)}, nil}, attempts: 2, atLeast: maxPause},

@@ -82,7 +82,7 @@ func (s *Store) resolver(ctx context.Context, creds credentials) remotes.Resolve
 // registryHosts returns the clients for all requests to a registry, with its login and with limits for times and destinations.
 func (s *Store) registryHosts(ctx context.Context, creds credentials, last *lastHost) docker.RegistryHosts {
 	allowed := &destinations{forTeam: len(rpc.TeamsOf(ctx)) > 0}
-	return creds.withBearer(last.among(allowed.allowHosts(hostsfile.Hosts(ctx, s.cfg.RunDir, config.HostOptions{
+	return creds.withBearer(last.among(allowed.allowHosts(hostsfile.Hosts(ctx, config.HostOptions{
 		HostDir:     config.HostDirFromRoot(s.cfg.HostsDir),
 		Credentials: creds.forHost,
 		UpdateClient: func(c *http.Client) error {

@@ -118,19 +118,3 @@ func TestAnImageIsMissingOnlyIfTheLastHostSaysSo(t *testing.T) {
 		}
 	}
 }
-
-func TestAPullNeedsNoTemporaryFolderOfTheHost(t *testing.T) {
-	r := &Store{cfg: Config{HostsDir: t.TempDir(), RunDir: t.TempDir()}}
-	server := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(server.Close)
-	dir, text := filepath.Join(r.cfg.HostsDir, "registry.test"), fmt.Sprintf("\ufeffserver = %q\n", server.URL)
-	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, hostsfile.Name), []byte(text), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
-	const ref = "registry.test/app:1"
-	_, _, err := r.resolver(t.Context(), credentials{}).Resolve(t.Context(), ref)
-	if err = pullError(ref, credentials{}, err); !errors.As(err, new(missingError)) {
-		t.Errorf("got %v, want the answer of the registry", err)
-	}
-}

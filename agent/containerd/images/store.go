@@ -64,8 +64,6 @@ type Config struct {
 	// StateDir is the state directory of the daemon. It distinguishes the daemons that share a containerd; the Store does not
 	// write there.
 	StateDir string
-	// RunDir holds temporary files.
-	RunDir string
 	// BundleDirs are the places for the programs that this one contains, see bundle.Parents.
 	BundleDirs []string
 	// HostsDir is the directory of containerd's hosts.toml files.

@@ -61,17 +61,6 @@ func ReadFirewalld(ctx context.Context) (Firewalld, error) {
 	return f, nil
 }
 
-// RemoveFromFirewalld deletes the rules of the exception from the table of firewalld, where version 0.3 has put them.
-func (e Exception) RemoveFromFirewalld() error {
-	_, err := e.editNftables(func(t *foreignTable) edit {
-		if t.belongsToFirewalld() {
-			return t.removal()
-		}
-		return edit{}
-	})
-	return err
-}
-
 func (t *foreignTable) belongsToFirewalld() bool { return isFirewalldTable(t.chains[0].Table) }
 
 // A Version changes when a program changes a rule of nftables, or adds or deletes one of legacy iptables.

@@ -145,13 +145,7 @@ func (r *Router) prepareHost(host *kernel, s *state.State) (u plan.Underlay, clo
 	const localnet = "ipv4/conf/" + plan.HostLink + "/route_localnet"
 	var f hostForwarding
 	err = host.Do(func() error {
-		if err := adoptRecordedLinks(r.cfg.files()); err != nil {
-			return err
-		}
 		if f, err = readForwarding(u.Links); err != nil {
-			return err
-		}
-		if err := listForStepBack(r.cfg.files(), f.routerOnly); err != nil {
 			return err
 		}
 		f.settings[localnet] = "1"

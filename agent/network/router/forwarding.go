@@ -13,14 +13,11 @@ import (
 	"github.com/skep-project/skep/internal/durable"
 )
 
-// forwardingFile contains forwardingIPv6 if this package has turned that setting on, and the links of listForStepBack.
+// forwardingFile contains forwardingIPv6 if this package has turned that setting on. Other lines have no effect.
 // The file exists while the host has links, rules or settings of this package.
 const forwardingFile = "forwarding"
 
-// forwardingOfAll is the setting that makes the host forward packets on all links, forwardingOf that
-// for packets from one link.
-const forwardingOfAll = "ipv4/ip_forward"
-
+// forwardingOf returns the setting that makes the host forward the packets from one link.
 func forwardingOf(link string) string { return "ipv4/conf/" + link + "/forwarding" }
 
 // forContainers is the value of forwardingOf for a link that would forward no packets without this package. The kernel treats
@@ -29,46 +26,6 @@ const forContainers = "2"
 
 // recordForwarding adds settings to the file in dir, and creates it if it is missing.
 func recordForwarding(dir string, settings ...string) error {
-	return editForwardingFile(dir, func(lines []string) ([]string, error) {
-		return slices.Compact(slices.Sorted(slices.Values(append(lines, settings...)))), nil
-	})
-}
-
-// adoptRecordedLinks sets forContainers on the links that version 0.1 has set to 1 and listed in the file, and removes them
-// from it. The caller's thread is in the host's namespace.
-func adoptRecordedLinks(dir string) error {
-	all, err := netns.Sysctl(forwardingOfAll)
-	if err != nil {
-		return err
-	}
-	return editForwardingFile(dir, func(lines []string) (kept []string, err error) {
-		for _, line := range lines {
-			if line == forwardingIPv6 || isIndented(line) {
-				kept = append(kept, line)
-			} else if all == "0" {
-				err = errors.Join(err, changeForwarding([]string{line}, "1", forContainers))
-			}
-		}
-		return kept, err
-	})
-}
-
-// listForStepBack lists the links in the file, because version 0.1 has rules for no others. It indents them. That version
-// removes the indentation before it sets a link to 1, so adoptRecordedLinks can tell its 1 from that of an operator.
-func listForStepBack(dir string, links []string) error {
-	return editForwardingFile(dir, func(lines []string) ([]string, error) {
-		lines = slices.DeleteFunc(lines, isIndented)
-		for _, link := range links {
-			lines = append(lines, " "+link)
-		}
-		slices.Sort(lines)
-		return lines, nil
-	})
-}
-
-func isIndented(line string) bool { return strings.HasPrefix(line, " ") }
-
-func editForwardingFile(dir string, edit func(lines []string) ([]string, error)) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return fmt.Errorf("open directory: %w", err)
@@ -79,11 +36,12 @@ func editForwardingFile(dir string, edit func(lines []string) ([]string, error))
 	if err != nil && !missing {
 		return err
 	}
-	lines, err := edit(strings.FieldsFunc(string(recorded), func(r rune) bool { return r == '\n' }))
-	if text := strings.Join(lines, "\n"); err == nil && (missing || text != string(recorded)) {
+	lines := strings.FieldsFunc(string(recorded), func(r rune) bool { return r == '\n' })
+	lines = slices.Compact(slices.Sorted(slices.Values(append(lines, settings...))))
+	if text := strings.Join(lines, "\n"); missing || text != string(recorded) {
 		return durable.WriteFile(root, forwardingFile, []byte(text))
 	}
-	return err
+	return nil
 }
 
 // hostForwarding is the state of IPv4 forwarding on the links of the host.
@@ -123,10 +81,7 @@ func readForwarding(needed []string) (hostForwarding, error) {
 func forward(closed []string) error { return changeForwarding(closed, "0", forContainers) }
 
 // stopForwarding undoes forward on the links that no other program has taken over. The caller's thread is in the host's namespace.
-func stopForwarding(dir string) error {
-	if err := adoptRecordedLinks(dir); err != nil {
-		return err
-	}
+func stopForwarding() error {
 	f, err := readForwarding(nil)
 	return errors.Join(err, changeForwarding(f.routerOnly, forContainers, "0"))
 }

@@ -43,7 +43,3 @@ func (r *Router) PassOtherFirewalls() error {
 		return err
 	})
 }
-
-// RemoveFromFirewalld deletes the rules that version 0.3 has put into the table of firewalld. The caller's thread is in the host's
-// namespace.
-func RemoveFromFirewalld() error { return routerException.RemoveFromFirewalld() }

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -86,34 +85,6 @@ func TestAHostForwardsPacketsWhileItsLinksChange(t *testing.T) {
 		}
 		return nil
 	}))
-}
-
-func TestALinkThatVersion01HasOpenedIsAdoptedOnce(t *testing.T) {
-	k, dir := networktest.NewLAN(t).Connect(11), t.TempDir()
-	for _, step := range []struct {
-		name, setting string
-		recorded      []string
-		want          string
-	}{
-		{"after the upgrade", forwardingOf("eth0"), []string{"gone", "eth0", forwardingIPv6}, forContainers},
-		{"after the operator has taken it over", forwardingOf("eth0"), nil, "1"},
-		{"on a host that has become a router", forwardingOfAll, []string{"eth0"}, "1"},
-	} {
-		must(t, recordForwarding(dir, step.recorded...))
-		must(t, k.Do(func() error {
-			if err := errors.Join(netns.SetSysctl(step.setting, "1"), adoptRecordedLinks(dir)); err != nil {
-				return err
-			}
-			got, err := netns.Sysctl(forwardingOf("eth0"))
-			if got != step.want {
-				t.Errorf("%s: forwarding is %q; want %s", step.name, got, step.want)
-			}
-			return err
-		}))
-		if got, err := recordedForwarding(dir); err != nil || !slices.Equal(got, []string{forwardingIPv6}) {
-			t.Errorf("%s: the file has %q, %v; want only the setting for IPv6", step.name, got, err)
-		}
-	}
 }
 
 func TestAProcessThatLosesItsPortIsLoggedOnce(t *testing.T) {

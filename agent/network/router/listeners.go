@@ -1,21 +1,13 @@
 package router
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"encoding/binary"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
+	"maps"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/skep-project/skep/agent/network/check"
@@ -23,6 +15,7 @@ import (
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
 	"github.com/skep-project/skep/internal/portspec"
+	"github.com/skep-project/skep/internal/sockets"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -38,40 +31,11 @@ type socket struct {
 
 // listSockets returns the sockets with a protocol in the thread's namespace.
 func listSockets(protocol string) (all []socket, err error) {
-	for _, family := range []string{"", "6"} {
-		some, err := readSockets("/proc/thread-self/net/"+protocol+family, protocol)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 can be off
-			return nil, fmt.Errorf("list %s ports: %w", strings.ToUpper(protocol), err)
-		}
-		all = append(all, some...)
+	listening, err := sockets.Listening(protocol)
+	for _, s := range listening {
+		all = append(all, socket{state.NodePort{Protocol: protocol, Number: s.Local.Port()}, s.Local.Addr(), s.Inode})
 	}
-	return all, nil
-}
-
-// listeningStates contains TCP_LISTEN and TCP_CLOSE of linux/net/tcp_states.h. A UDP socket in that state is not connected.
-var listeningStates = map[string]string{"tcp": "0A", "udp": "07"}
-
-// readSockets reads a table of /proc/net. For TCP it stops at the first connection, because the kernel lists the listeners first.
-func readSockets(path, protocol string) (all []socket, err error) {
-	table, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer table.Close()
-	lines := bufio.NewScanner(table)
-	for lines.Scan(); lines.Scan(); { // without the heading
-		switch f := strings.Fields(lines.Text()); {
-		case len(f) < 10:
-		case f[3] == listeningStates[protocol]:
-			address, port, _ := strings.Cut(f[1], ":")
-			if n, err := strconv.ParseUint(port, 16, 16); err == nil {
-				all = append(all, socket{state.NodePort{Protocol: protocol, Number: uint16(n)}, socketAddress(address), f[9]})
-			}
-		case protocol == "tcp":
-			return all, nil
-		}
-	}
-	return all, lines.Err()
+	return all, err
 }
 
 // teamPortListeners returns the value of [plan.Underlay.Listeners].
@@ -127,19 +91,6 @@ func (s socket) reach() plan.Reach {
 // isNameserver reports whether the socket is one whose packets no published port gets.
 func (s socket) isNameserver() bool { return s.Number == nameserverPort && s.address.IsLoopback() }
 
-// socketAddress converts an address in /proc/net: hexadecimal numbers of 32 bits, which the kernel reads from
-// the address in the byte order of the CPU.
-func socketAddress(text string) netip.Addr {
-	b, err := hex.DecodeString(text)
-	if err != nil || len(b)%4 != 0 {
-		return netip.Addr{}
-	}
-	for word := range slices.Chunk(b, 4) {
-		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
-	}
-	return addrOf(b)
-}
-
 // competesWith reports whether a service publishes the port of the socket. want contains the planned rules of the host.
 func (s socket) competesWith(want plan.Ruleset) bool {
 	_, published := want.Elements[plan.Element{Set: "ports", Key: s.String()}]
@@ -167,7 +118,7 @@ func observeSockets(o *check.Observation, tunnelPort uint16, want plan.Ruleset) 
 		}
 	}
 	if len(published) > 0 {
-		o.Listeners = listenersOf(published, processesWith(published), want)
+		o.Listeners = listenersOf(published, processNames(published), want)
 	}
 	return nil
 }
@@ -219,19 +170,12 @@ func listenersOf(ports map[string]state.NodePort, processes map[string]string, w
 	return slices.Compact(all) // a process can have a socket for each address
 }
 
-// processesWith returns a process for each of the given sockets. The key is the inode.
-func processesWith(sockets map[string]state.NodePort) map[string]string {
+// processNames names a process for each of the given sockets. The keys are the inodes.
+func processNames(ports map[string]state.NodePort) map[string]string {
 	names := map[string]string{}
-	files, _ := filepath.Glob("/proc/[0-9]*/fd/*") // fails only for a wrong pattern
-	for _, file := range files {
-		target, _ := os.Readlink(file) // a process can end at any time
-		inode := strings.TrimSuffix(strings.TrimPrefix(target, "socket:["), "]")
-		if _, is := sockets[inode]; !is || inode == target || names[inode] != "" {
-			continue
-		}
-		process := filepath.Dir(filepath.Dir(file))
-		if name, err := os.ReadFile(filepath.Join(process, "comm")); err == nil {
-			names[inode] = fmt.Sprintf("process %s (%s)", strings.TrimSpace(string(name)), filepath.Base(process))
+	for inode, p := range ProcessesWith(slices.Collect(maps.Keys(ports))...) {
+		if name, err := p.Comm(); err == nil {
+			names[inode] = fmt.Sprintf("process %s (%d)", name, p.PID)
 		}
 	}
 	return names

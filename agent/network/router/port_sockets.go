@@ -3,6 +3,7 @@ package router
 import (
 	"net"
 
+	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 	"golang.zx2c4.com/wireguard/wgctrl"
 
@@ -18,6 +19,29 @@ func SocketsAt(protocol string, port uint16) (inodes []string, err error) {
 		}
 	}
 	return inodes, err
+}
+
+// ProcessesWith returns a process for each of the sockets with the given inodes. A socket of the kernel or of another PID
+// namespace has no entry.
+func ProcessesWith(inodes ...string) map[string]procfs.Proc {
+	missing, found := map[string]string{}, map[string]procfs.Proc{}
+	for _, inode := range inodes {
+		missing["socket:["+inode+"]"] = inode
+	}
+	processes, _ := procfs.AllProcs() // without /proc, there are no inodes either
+	for _, p := range processes {
+		if len(missing) == 0 {
+			break
+		}
+		targets, _ := p.FileDescriptorTargets() // a process can end at any time
+		for _, target := range targets {
+			if inode, is := missing[target]; is {
+				found[inode] = p
+				delete(missing, target)
+			}
+		}
+	}
+	return found
 }
 
 // HasKernelPort reports whether the kernel has opened a UDP port of the host for a link of the router. No process owns such a

@@ -245,7 +245,7 @@ func (r *Router) Remove(ctx context.Context) error {
 	}
 	defer host.close()
 	err = host.Do(func() error {
-		return errors.Join(stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), routerException.Remove(ctx))
+		return errors.Join(stopForwarding(), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), routerException.Remove(ctx))
 	})
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)

@@ -14,8 +14,7 @@ import (
 // With the tunnel process, the router's VXLAN link is a TAP link, and the process adds the VXLAN headers itself. The
 // rules and routes are the same as for the kernel's VXLAN link.
 
-// connectTAP creates or changes the TAP link. It replaces the kernel's VXLAN link, with which former versions of the
-// tunnel process worked.
+// connectTAP creates or changes the TAP link. It replaces a VXLAN link of the kernel, which the tunnel process cannot open.
 func (r *Router) connectTAP(ctx context.Context, router *kernel, want plan.VXLAN) error {
 	link, err := router.FindLink(overlay.VXLANLink)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -31,19 +32,18 @@ func newNames() (name, shortID string) {
 	return fmt.Sprintf("%s%d-%s-%d", localPrefix(), pid, startTime(pid), number), fmt.Sprintf("sk%d%c", pid, 'a'+rune(number%26))
 }
 
-// startTime returns field 22 of /proc/PID/stat, the start time of the process in ticks
-// since boot. It is empty if there is no such process.
+// startTime returns the start time of a process in ticks since boot. It is empty if there
+// is no such process.
 func startTime(pid int) string {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	p, err := procfs.NewProc(pid)
 	if err != nil {
 		return ""
 	}
-	_, rest, _ := strings.Cut(string(data), ") ") // the process name may contain any character
-	fields := strings.Fields(rest)
-	if len(fields) < 20 {
+	stat, err := p.Stat()
+	if err != nil {
 		return ""
 	}
-	return fields[19]
+	return strconv.FormatUint(stat.Starttime, 10)
 }
 
 // orphaned reports whether name belongs to a lab whose owner has ended. Containers can share cgroups, links and

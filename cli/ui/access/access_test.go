@@ -200,30 +200,6 @@ func TestOnlyLoopbackAddressesAreUsed(t *testing.T) {
 	}
 }
 
-const table = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0A09087F:1E61 0100007F:0001 01 00000000:00000000 00:00000000 00000000     0        0 11 1
-   1: 0100007F:0001 0A09087F:1E61 01 00000000:00000000 00:00000000 00000000  1000        0 12 1
-   2: 0100007F:0002 0A09087F:1E61 05 00000000:00000000 00:00000000 00000000     0        0 0 1
-   3: 0100007F:0003 0A09087F:1E61 01 00000000:00000000 00:00000000 00000000     0        0 0 1
-   4: 0000000000000000FFFF00000100007F:0004 0000000000000000FFFF00000A09087F:1E61 01 00000000:00000000 00:00000000 00000000  1001        0 13 1
-   5: 0100007F:0005 0A09087F:0050 01 00000000:00000000 00:00000000 00000000     0        0 14 1
-`
-
-var listener = netip.MustParseAddrPort("127.8.9.10:7777")
-
-func client(port uint16) netip.AddrPort {
-	return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), port)
-}
-
-func TestOnlyTheOpenSocketOfTheClientNamesItsUser(t *testing.T) {
-	const unknown = -1
-	for port, want := range map[uint16]int{1: 1000, 2: unknown, 3: unknown, 4: 1001, 5: unknown, 6: unknown} {
-		if uid, ok := ownerIn(strings.NewReader(table), client(port), listener); ok != (want != unknown) || ok && uid != want {
-			t.Errorf("port %d: got user %d, %v; want %d", port, uid, ok, want)
-		}
-	}
-}
-
 func FuzzRequest(f *testing.F) {
 	f.Add("localhost:7777", "/login", "code=guess", "skep-7777=guess")
 	f.Add("[::1]", "/", "code=&code=", `skep-7777=""; skep-7777`)

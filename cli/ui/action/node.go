@@ -37,7 +37,7 @@ func availability(label, name, value string, to modelv1.Availability, effects fu
 				Question: label + " " + n.Name + "?", Verb: label + " " + n.Name, Effects: effects(n),
 				Command: "ctl node update --availability " + value + " " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(),
 			}
-			// Without an answer, as from an older manager, the effects are those that follow from the state.
+			// Without an answer, the effects are those that follow from the state.
 			req := &controlv1.PreviewNodeRequest{Ref: formatter.ID(n.GetNode().GetId()), Availability: to, Deadline: deadlineFor(to)}
 			if resp, err := api.PreviewNode(ctx, req); err == nil {
 				p.Effects = slices.Concat(minimumEffects(resp), previewed(resp.GetEffects()), p.Effects[len(p.Effects)-1:])

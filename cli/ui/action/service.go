@@ -167,7 +167,7 @@ func version(s *state.Service) uint64 { return s.GetService().GetMeta().GetVersi
 type edit func(*state.Service, Form, *controlv1.UpdateServiceRequest) error
 
 // withPreview returns the Plan function of an action that changes a service. It adds the first step that the managers would
-// take, or why they would refuse. Without an answer, as from an older manager, it adds nothing.
+// take, or why they would refuse. Without an answer, it adds nothing.
 func withPreview(fill edit, plan func(Target) Plan) func(context.Context, controlv1.ControlClient, Target) (Plan, error) {
 	return func(ctx context.Context, api controlv1.ControlClient, t Target) (Plan, error) {
 		p := plan(t)

@@ -34,7 +34,7 @@ type Reader struct {
 }
 
 // NewReader returns a reader for services, slots or tasks. It begins with the last tail lines of each task that q
-// selects, but with none before since. Managers and nodes of older versions also send the other lines.
+// selects, but with none before since.
 func NewReader(refs []string, q Query, since int64, tail int) *Reader {
 	return &Reader{
 		req:   &controlv1.ReadServiceLogsRequest{Refs: refs, Match: q.text, Since: since, Tail: new(uint64(tail))},

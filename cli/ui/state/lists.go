@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -116,12 +114,12 @@ func listTasks(ctx context.Context, api controlv1.ControlClient, filter *control
 	return tasks, err
 }
 
-// ListTeams returns the teams that the user may see, sorted by name. Older managers have none.
+// ListTeams returns the teams that the user may see, sorted by name.
 func ListTeams(ctx context.Context, api controlv1.ControlClient) (teams []*controlv1.TeamView, err error) {
 	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListTeamsResponse, error) {
 		return api.ListTeams(ctx, &controlv1.ListTeamsRequest{After: page.GetAfter()})
 	}, func(resp *controlv1.ListTeamsResponse) { teams = append(teams, resp.GetTeams()...) })
-	if err != nil && !errdefs.IsNotImplemented(err) {
+	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(teams, func(a, b *controlv1.TeamView) int {

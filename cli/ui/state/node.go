@@ -76,9 +76,9 @@ func (n *Node) Missed() bool {
 }
 
 // FaultsWhilePresent returns the faults of a node that answers, the most severe first. It leaves out those about contact,
-// because Presence shows them after a short patience.
+// because Presence shows them after a short patience. Of an absent node it returns only a version that is too old, which is the cause.
 func (n *Node) FaultsWhilePresent() []nodefault.Fault {
-	faults := Where(n.Faults, func(f nodefault.Fault) bool { return !f.Contact && !n.Absent() })
+	faults := Where(n.Faults, func(f nodefault.Fault) bool { return f.Code == nodefault.VersionTooOld || !f.Contact && !n.Absent() })
 	slices.SortStableFunc(faults, func(a, b nodefault.Fault) int { return cmp.Compare(b.Severity, a.Severity) })
 	return faults
 }

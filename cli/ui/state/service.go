@@ -31,6 +31,8 @@ const (
 	TaskWaits
 	// OnlyLoopback means that a task answers only on loopback: on a published port, or on a port that was reachable before its update.
 	OnlyLoopback
+	// MisplacedData means that a task has filled a VOLUME of its image while its named volume is empty.
+	MisplacedData
 )
 
 // A Service is a service with its slots.
@@ -174,6 +176,8 @@ func trouble(s *Service) Trouble {
 		return OnlyLoopback
 	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "", slices.ContainsFunc(s.Slots, (*Slot).successorWaits):
 		return TaskWaits
+	case s.GetMountFault() != nil:
+		return MisplacedData
 	}
 	return NoTrouble
 }

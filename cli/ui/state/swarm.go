@@ -69,7 +69,7 @@ type Swarm struct {
 	// Events are those of the last day, oldest first. Events before EventsSince can be missing.
 	Events      []Event
 	EventsSince int64
-	// NodeFailures are those that the managers have stored, the newest first. Older versions store none.
+	// NodeFailures are those that the managers have stored, the newest first.
 	NodeFailures []*modelv1.NodeFailure
 
 	nodes    map[string]*Node    // by id

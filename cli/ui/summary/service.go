@@ -28,6 +28,8 @@ func Trouble(s *state.Service) string {
 			return "fails its health check on " + List(slices.Compact(nodes))
 		}
 		return "fails on " + List(slices.Compact(nodes))
+	case state.MisplacedData:
+		return "writes its data outside its volume"
 	case state.OnlyLoopback:
 		return "answers only on loopback"
 	case state.UpdatePaused:

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -40,7 +41,7 @@ func (s *Swarm) AddNode(name string) *controlv1.NodeView {
 		Status:  &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 		Current: &modelv1.Certificate{IssuedAt: Ago(issued), NotAfter: Ago(issued - 90*day)},
 		Description: &modelv1.NodeDescription{
-			Hostname: name, Address: fmt.Sprintf("10.20.%d.%d", i%3+1, 11+i/3), Os: "linux", Architecture: "amd64", Version: "1.0", Runtime: "containerd 2.3.7, runc 1.5.2",
+			Hostname: name, Address: fmt.Sprintf("10.20.%d.%d", i%3+1, 11+i/3), Os: "linux", Architecture: "amd64", Version: "1.0", FeatureLevel: featurelevel.Floor, Runtime: "containerd 2.3.7, runc 1.5.2",
 			Resources: &modelv1.Resources{NanoCpus: 8e9, MemoryBytes: 12e9},
 		},
 	}}

@@ -287,7 +287,7 @@ func (m *Manager) PreviewService(ctx context.Context, q *controlv1.PreviewServic
 	return resp, err
 }
 
-// PreviewNode implements the Control service. Without NodeEffects, it answers like an older version.
+// PreviewNode implements the Control service. Without NodeEffects, it returns an error.
 func (m *Manager) PreviewNode(ctx context.Context, _ *controlv1.PreviewNodeRequest, _ ...grpc.CallOption) (*controlv1.PreviewNodeResponse, error) {
 	resp, err := call(ctx, m, "PreviewNode", func(s *Swarm) *controlv1.PreviewNodeResponse {
 		return &controlv1.PreviewNodeResponse{Effects: s.NodeEffects, Refusals: s.NodeRefusals}

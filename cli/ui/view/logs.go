@@ -238,10 +238,6 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 
 // searched returns which lines a search has covered.
 func searched(scope LogScope, out *Output, where, age string) string {
-	if out.Read > out.Matched { // a manager or a node of an older version has sent its last lines
-		return fmt.Sprintf("%s of %s %s searched: at most the last %s of each task, from the last %s.",
-			summary.Count(out.Read, "line"), where, summary.Verb(out.Read, "was", "were"), summary.Number(scope.Tail), age)
-	}
 	text := fmt.Sprintf("The nodes have searched the lines of %s from the last %s.", where, age)
 	if out.Matched >= scope.Tail {
 		text += " At most the last " + summary.Number(scope.Tail) + " matches of each task are counted."

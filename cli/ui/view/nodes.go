@@ -48,7 +48,7 @@ func newNodeRow(s *state.Swarm, n *state.Node) nodeRow {
 		row.Certificate = strings.TrimPrefix(summary.CertificateEnd(s, n), "expires in ")
 	}
 	switch faults := n.FaultsWhilePresent(); {
-	case n.Missed():
+	case n.Missed() && len(faults) == 0:
 		row.Hex, row.Condition = hexDown, summary.Absence(s, n)
 	case len(faults) > 0:
 		row.Hex, row.Condition = hexWarn, faults[0].Name

@@ -226,22 +226,20 @@ func TestOtherFilesReplaceAVolumeOnlyOnRequest(t *testing.T) {
 	const mismatch = "not seem to be those of volume uploads"
 	for name, tt := range map[string]struct {
 		volume, as          string
-		version             int
 		accepted, isRefused bool
 		warning             string
 	}{
-		"the wrong volume": {volume: "uploads", version: 1, isRefused: true},
-		"the right volume": {volume: "db", version: 1},
-		"a new name":       {volume: "uploads", as: "drill", version: 1, warning: mismatch},
-		"accepted":         {volume: "uploads", version: 1, accepted: true, warning: mismatch},
-		"an older node":    {volume: "db", warning: "cannot tell"},
+		"the wrong volume": {volume: "uploads", isRefused: true},
+		"the right volume": {volume: "db"},
+		"a new name":       {volume: "uploads", as: "drill", warning: mismatch},
+		"accepted":         {volume: "uploads", accepted: true, warning: mismatch},
 	} {
 		var out strings.Builder
 		r := restore{
 			repository: &repository{api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}, volumes: []string{tt.volume}, as: tt.as,
 			backup: backupspec.Backup{Volumes: []string{"db", "uploads"}, Mismatched: []string{"uploads"}},
 		}
-		err := r.checkContent(tt.version, tt.accepted)
+		err := r.checkContent(tt.accepted)
 		if (err != nil) != tt.isRefused || !strings.Contains(out.String(), tt.warning) || (out.Len() == 0) != (tt.warning == "") {
 			t.Errorf("%s: got %q, %v; want the warning %q, refused: %v", name, &out, err, tt.warning, tt.isRefused)
 		}

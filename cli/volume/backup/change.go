@@ -50,7 +50,7 @@ func (r *repository) change(job *controlv1.ServiceView, p policy, now time.Time)
 	if r.ownSecret != "" {
 		task.Repository = r.location
 		for _, target := range []string{backupspec.PasswordFile, backupspec.LoginFile} {
-			setSecret(t, target, secretAt(r.access, target).GetName())
+			setSecret(t, target, backupspec.SecretAt(r.access, target).GetName())
 		}
 	}
 	if p.keepDays != nil {
@@ -207,8 +207,8 @@ func settingsOf(job *controlv1.ServiceView) []setting {
 	}
 	settings := []setting{
 		{"repository", task.Repository},
-		{"secret with the password", cmp.Or(secretAt(t, backupspec.PasswordFile).GetName(), unset)},
-		{"login", cmp.Or(secretAt(t, backupspec.LoginFile).GetName(), unset)},
+		{"secret with the password", cmp.Or(backupspec.SecretAt(t, backupspec.PasswordFile).GetName(), unset)},
+		{"login", cmp.Or(backupspec.SecretAt(t, backupspec.LoginFile).GetName(), unset)},
 		{"schedule", cmp.Or(spec.GetSchedule().GetCron(), unset)},
 		{"deadline of a run", duration(time.Duration(spec.GetSchedule().GetDeadline()))},
 		{"replicas", fmt.Sprint(spec.GetReplicatedJob().GetCompletions())},

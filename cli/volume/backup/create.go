@@ -18,7 +18,6 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -120,22 +119,12 @@ func (r *repository) prepare(ctx context.Context, c *cli.Context, p policy) (pol
 // before it adds to the backups of another: in a new swarm, an empty database would become the latest backup. next has the ids
 // that the run will record.
 func (r *repository) confirmRun(ctx context.Context, c *cli.Context, job *modelv1.TaskTemplate, next backupspec.Backup, found backupspec.Result, note string) error {
-	for _, name := range volumesOf(job) {
-		m := mountOf(job, name)
-		if found.Version == 0 && m.GetVolumeSnapshot().GetMethod() == volumespec.SnapshotCommand && !isAccepted(job, m) {
-			r.api.Streams().Warn(fmt.Sprintf("the node of volume %s has an older version, which cannot tell whether the command prints the right files; "+
-				"check them with: ctl volume restore --name %s --as NAME %[1]s", name, r.name))
-		}
-	}
 	if len(found.Backups) == 0 {
 		return nil
 	}
 	s, oldJob := r.api.Streams(), r.scheduledJob().GetTemplate()
 	old, days := backupspec.TaskOf(oldJob), backupspec.TaskOf(job).KeepDays
 	isNewHere := old.Repository != r.location
-	if name := returningVolume(oldJob, job, found.Backups); name != "" && found.Version == 0 && days != 0 {
-		return refuse("upgrade the node of the volume first, or add --keep all", "the node has an older version, which can delete the earlier backups of volume %s", name)
-	}
 	if isNewHere {
 		s.Info("The repository already has %s, the latest of %s.", formatter.Count(uint64(len(found.Backups)), "backup"), r.timeOf(found.Backups[len(found.Backups)-1]))
 	}
@@ -195,7 +184,7 @@ func commonNode(ctx context.Context, api *conn.Conn, volumes []string) ([]byte, 
 		case err != nil && !errdefs.IsInvalidArgument(err): // that means copies on several nodes
 			return nil, nil, err
 		case !v.GetPinned():
-			return nil, nil, refuse("pin it with: ctl volume create --opt pin=true "+name, "volume %s is not pinned, so its tasks can leave the data", name)
+			return nil, nil, refuse("pin it with: ctl volume create --opt pin=true "+name, "volume %s is not pinned, so each node can have other data with this name", name)
 		case v.GetFault() != "":
 			return nil, nil, refuse(`try again when "ctl volume ls" no longer shows this fault`, "volume %s: %s", name, v.GetFault())
 		case first == nil:

@@ -13,7 +13,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
-	"github.com/skep-project/skep/internal/sealed"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -56,7 +55,7 @@ func changed(t *testing.T, job *controlv1.ServiceView, line string) (*controlv1.
 	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{job}, api: conn.New(iostreams.Streams{}.WithDefaults(), nil)}
 	if c.IsSet("repository") {
 		r.location = c.String("repository") + "/db"
-		r.setAccess(c, sealed.NewSecret([]byte("x")))
+		r.setAccess(c, "db-backup-key-2d711642")
 	}
 	p, err := parsePolicy(c)
 	if err != nil {
@@ -255,37 +254,6 @@ func TestAShorterKeepCountsItsDeletionsAndAsksOnlyOnATerminal(t *testing.T) {
 		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Backup{}, found, "")
 		if out.String() != tt.want || (err != nil) != tt.isRefused {
 			t.Errorf("%s with the answer %q: got %q, %v; want %q, refused: %v", tt.line, tt.answer, &out, err, tt.want, tt.isRefused)
-		}
-	}
-}
-
-func TestAVolumeReturnsToItsJobOnlyOnANodeThatKeepsItsBackups(t *testing.T) {
-	t.Parallel()
-	backups := append([]backupspec.Backup{{ID: "a", Time: noon.AddDate(-1, 0, 0), Volumes: []string{"db", "uploads"}}}, dailyBackups(90, "")...)
-	r := repository{name: "db", location: location, jobs: []*controlv1.ServiceView{storedJob(t, byNone)}, api: conn.New(iostreams.Streams{Err: io.Discard}.WithDefaults(), nil)}
-	for _, tt := range []struct {
-		line    string
-		version int
-		want    string
-	}{{"uploads", 0, "older version"}, {"--keep all uploads", 0, "ok"}, {"photos", 0, "ok"}, {"uploads", backupspec.ResultVersion, "ok"}} {
-		job, _ := changed(t, r.scheduledJob(), tt.line)
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), tt.line), job.GetTemplate(), backupspec.Backup{}, backupspec.Result{Version: tt.version, Backups: backups}, "")
-		expect(t, tt.line, "ok", err, tt.want)
-	}
-}
-
-func TestCreateWarnsIfTheNodeDoesNotCompareTheArchive(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct {
-		mounts  string
-		version int
-		warns   bool
-	}{{byCommand, 0, true}, {byCommand, backupspec.ResultVersion, false}, {byFreeze, 0, false}} {
-		var out strings.Builder
-		r := repository{name: "db", location: location, api: conn.New(iostreams.Streams{Err: &out}.WithDefaults(), nil)}
-		err := r.confirmRun(t.Context(), commandLine(t, create(nil), "db"), storedJob(t, tt.mounts).GetTemplate(), backupspec.Backup{}, backupspec.Result{Version: tt.version}, "")
-		if err != nil || strings.Contains(out.String(), "older version") != tt.warns {
-			t.Errorf("%+v: got %q, %v", tt, &out, err)
 		}
 	}
 }

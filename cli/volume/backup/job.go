@@ -48,19 +48,9 @@ func isSaving(v *controlv1.ServiceView) bool {
 	return backupspec.TaskOf(v.GetTemplate()).Action == backupspec.Save
 }
 
-// secretAt returns the secret that a template has at a path, or nil.
-func secretAt(t *modelv1.TaskTemplate, target string) *modelv1.FileReference {
-	for _, f := range t.GetSecrets() {
-		if f.GetTarget() == target {
-			return f
-		}
-	}
-	return nil
-}
-
 // setSecret puts the secret with a name at a path, with the owner and the mode of its predecessor. "" leaves the path empty.
 func setSecret(t *modelv1.TaskTemplate, target, name string) {
-	switch f := secretAt(t, target); {
+	switch f := backupspec.SecretAt(t, target); {
 	case name == "":
 		t.Secrets = slices.DeleteFunc(t.GetSecrets(), func(other *modelv1.FileReference) bool { return other == f })
 	case f == nil:

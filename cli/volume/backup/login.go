@@ -77,7 +77,7 @@ func (r *repository) useLoginAs(ctx context.Context, name string) error {
 
 // endTrial gives the login its lasting name, after the scheduled job has got it under the name of a trial.
 func (r *repository) endTrial(ctx context.Context) error {
-	name, trial := r.loginName(), secretAt(r.access, backupspec.LoginFile).GetName()
+	name, trial := r.loginName(), backupspec.SecretAt(r.access, backupspec.LoginFile).GetName()
 	if r.login.IsZero() || trial == name {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (r *repository) endTrial(ctx context.Context) error {
 	}
 	if err == nil {
 		err = r.updateJob(ctx, r.name+backupspec.JobSuffix, func(job *controlv1.ServiceView) error {
-			if secretAt(job.GetTemplate(), backupspec.LoginFile).GetName() == trial {
+			if backupspec.SecretAt(job.GetTemplate(), backupspec.LoginFile).GetName() == trial {
 				setSecret(job.GetTemplate(), backupspec.LoginFile, name)
 			}
 			return nil

@@ -15,7 +15,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/backupspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/lazy"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
@@ -31,8 +30,14 @@ var (
 	validKey = lazy.Regexp(`^[!-~]{32,512}$`)
 )
 
-// maxKeyFile limits the bytes that are read of a key file.
-const maxKeyFile = 4096
+const (
+	// maxKeyFile limits the bytes that are read of a key file.
+	maxKeyFile = 4096
+	// The name of the secret with the password has minChecksum to maxChecksum bytes of a checksum. If all these names have other
+	// data, the command fails.
+	minChecksum = 4
+	maxChecksum = 6
+)
 
 // A repository has the backups of one job.
 type repository struct {
@@ -115,9 +120,6 @@ func (r *repository) readFlags(c *cli.Context) (password sealed.Secret, err erro
 func (r *repository) readJobs(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, conn.AnswerTimeout)
 	defer stop()
-	if err := conn.NeedFeatureLevel(ctx, r.api, "a backup of a volume", featurelevel.Fifth); err != nil {
-		return err
-	}
 	services, err := conn.ListServices(ctx, r.api, nil)
 	r.jobs = slices.DeleteFunc(services, func(v *controlv1.ServiceView) bool {
 		return !backupspec.HasImage(v.GetTemplate()) || v.GetService().GetRemoving()
@@ -166,14 +168,34 @@ func (r *repository) useJobOf(volumes []string, name string) error {
 
 // useSecrets stores the password, and the login unless that is empty.
 func (r *repository) useSecrets(ctx context.Context, c *cli.Context, password, login sealed.Secret) error {
-	r.setAccess(c, password)
-	if err := r.createSecret(ctx, r.ownSecret, password); err != nil && !errdefs.IsAlreadyExists(err) {
+	name, err := r.storePassword(ctx, password)
+	if err != nil {
 		return err
 	}
+	r.setAccess(c, name)
 	if login.IsZero() {
 		return nil
 	}
 	return r.useLogin(ctx, password, login)
+}
+
+// storePassword returns the name of a secret that has the password. The name ends with a checksum of the password, so that a wrong
+// key never replaces the right one. If a secret with that name has other data, the checksum gets longer. That secret stays as it is,
+// because it can be the only key of another repository.
+func (r *repository) storePassword(ctx context.Context, password sealed.Secret) (name string, err error) {
+	sum := sha256.Sum256(password.Reveal())
+	for size := minChecksum; size <= maxChecksum; size++ {
+		name = fmt.Sprintf("%s%s-key-%x", r.name, backupspec.JobSuffix, sum[:size])
+		r.ownSecret = name // an interrupted request can have created it
+		if err := r.createSecret(ctx, name, password); !errdefs.IsAlreadyExists(err) {
+			return name, err
+		}
+		r.ownSecret = ""
+		if same, err := conn.SecretHas(ctx, r.api, name, password); same || err != nil {
+			return name, err
+		}
+	}
+	return "", refuse("if no backup needs it, remove it with: ctl secret rm "+name, "store the key: secret %s has other data", name)
 }
 
 func (r *repository) createSecret(ctx context.Context, name string, data sealed.Secret) error {
@@ -182,10 +204,9 @@ func (r *repository) createSecret(ctx context.Context, name string, data sealed.
 	return err
 }
 
-// setAccess names the secrets of the flags. The name for the password depends on it, so that a wrong key never replaces the right one.
-// Without --login, the login of the job stays, but it never goes to another location.
-func (r *repository) setAccess(c *cli.Context, password sealed.Secret) {
-	r.ownSecret = fmt.Sprintf("%s%s-key-%.4x", r.name, backupspec.JobSuffix, sha256.Sum256(password.Reveal()))
+// setAccess names the secrets of the flags. Without --login, the login of the job stays, but it never goes to another location.
+func (r *repository) setAccess(c *cli.Context, passwordSecret string) {
+	r.ownSecret = passwordSecret
 	r.access = templateLike(r.scheduledJob().GetTemplate())
 	setSecret(r.access, backupspec.PasswordFile, r.ownSecret)
 	if c.IsSet("login") || backupspec.TaskOf(r.access).Repository != r.location {
@@ -195,7 +216,7 @@ func (r *repository) setAccess(c *cli.Context, password sealed.Secret) {
 
 // explainForeignLogin gives a refusal of a job the hint for the case that the job belongs to a team, and its login does not.
 func (r *repository) explainForeignLogin(ctx context.Context, refusal error) error {
-	login := secretAt(r.access, backupspec.LoginFile).GetName()
+	login := backupspec.SecretAt(r.access, backupspec.LoginFile).GetName()
 	if login == "" || rpc.HintOf(refusal) == "" { // the managers have accepted the job
 		return refusal
 	}

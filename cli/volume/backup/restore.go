@@ -104,7 +104,7 @@ func (r *restore) run(ctx context.Context, c *cli.Context) error {
 	if err := r.comparisonFailed(r.compareVolumes(ctx), accepted); err != nil {
 		return err
 	}
-	if err := r.checkContent(found.Version, accepted); err != nil {
+	if err := r.checkContent(accepted); err != nil {
 		return err
 	}
 	s := r.api.Streams()
@@ -155,11 +155,8 @@ func (r *restore) comparisonFailed(err error, accepted bool) error {
 	return nil
 }
 
-// checkContent refuses to replace a volume by files that are not its own. version is that of the task which has listed the backup.
-func (r *restore) checkContent(version int, accepted bool) error {
-	if version == 0 {
-		r.api.Streams().Warn("node " + formatter.NodeName(r.node) + " has an older version, which cannot tell whether the backup has the right files, or comes from a drill; check the data after the restore")
-	}
+// checkContent refuses to replace a volume by files that are not its own.
+func (r *restore) checkContent(accepted bool) error {
 	mismatched := mismatchedOf(r.backup, r.volumes)
 	if len(mismatched) == 0 {
 		return nil

@@ -88,14 +88,3 @@ func joiningWithBackups(before, after *modelv1.TaskTemplate, backups []backupspe
 		return mountOf(before, name) != nil || len(withVolumes(backups, []string{name})) == 0
 	})
 }
-
-// returningVolume returns a volume that joins a job, and which only earlier backups than the latest have, or "".
-func returningVolume(before, after *modelv1.TaskTemplate, backups []backupspec.Backup) string {
-	for _, name := range volumesOf(after) {
-		own := withVolumes(backups, []string{name})
-		if mountOf(before, name) == nil && len(own) > 0 && own[len(own)-1].ID != backups[len(backups)-1].ID {
-			return name
-		}
-	}
-	return ""
-}

@@ -101,7 +101,7 @@ func (m *member) session(counter uint64) attempt {
 		if err != nil {
 			return nil, err
 		}
-		hello := &rpcv1.Hello{Boot: m.node().Bytes()}
+		hello := &rpcv1.Hello{Boot: m.node().Bytes(), FeatureLevel: version.FeatureLevel}
 		err = stream.Send(&dispatchv1.SessionRequest{Heartbeat: 1, Open: &dispatchv1.Open{Hello: hello, Session: counter}})
 		if err != nil && !errors.Is(err, io.EOF) { // otherwise the next read returns the reason
 			return nil, err

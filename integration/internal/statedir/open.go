@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/consensus/disk"
 	"github.com/skep-project/skep/manager/store"
@@ -72,6 +73,25 @@ func ReplaceSnapshots(t testing.TB, dir string, others fs.FS) {
 	t.Helper()
 	dir = filepath.Join(dir, snapshots)
 	must(t, errors.Join(os.RemoveAll(dir), os.CopyFS(dir, others)))
+}
+
+// Restore replaces the log in a manager's directory by one that begins with the state s, as "ctl swarm restore --force" does.
+func Restore(t testing.TB, dir string, s *store.Store) {
+	t.Helper()
+	cluster, node, err := openKeys(t, dir).IDs()
+	must(t, errors.Join(err, manager.Remove(dir)))
+	log := manager.RaftLog{Dir: dir, RaftID: manager.NewRaftID(), Cluster: cluster, History: id.New(), Node: node, Ring: openRing(t, dir), Log: silent}
+	_, err = manager.Restore(log, s, s.Snapshot().Node(node), s.Snapshot().MemberByNode(node).GetAddress())
+	must(t, err)
+}
+
+// Unlock opens the keys of a manager with autolock, which must be locked. It stores the key-encryption key in clear, so that the other
+// functions can open the directory.
+func Unlock(t testing.TB, dir string, unlockKey sealed.Secret) {
+	t.Helper()
+	keys := openKeys(t, dir)
+	must(t, keys.Unlock(unlockKey))
+	must(t, os.WriteFile(filepath.Join(dir, "keys", "kek"), keys.KEK().Reveal(), 0o600))
 }
 
 // OpenJournal opens the journal in a node's directory, as its agent does at startup.

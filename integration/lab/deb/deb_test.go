@@ -33,7 +33,7 @@ func TestThePackageFromInstallToPurge(t *testing.T) {
 		{"an upgrade leaves containers running", upgrade},
 		{"removing ends containers and keeps the node", remove},
 		{"installing again restores the node", reinstall},
-		{"purging leaves nothing", purge},
+		{"purging leaves only the volumes", purge},
 		{"purging keeps containers of another containerd", purgeBesideContainers},
 	})
 }
@@ -230,8 +230,11 @@ func reinstall(s *fixture.Stage) {
 }
 
 func purge(s *fixture.Stage) {
-	s.Must("d1", "dpkg -P skep", "deleting this node: keys, certificate, swarm state, volumes and images in /var/lib/skep, task logs in /var/log/skep")
+	s.Must("d1", "ctl volume create db && echo row >/var/lib/skep/volumes/db/_data/table")
+	s.Must("d1", "dpkg -P skep", "deleting this node: keys, certificate, swarm state and images in /var/lib/skep, task logs in /var/log/skep",
+		"the volumes are kept in /var/lib/skep/volumes")
 	nothingRuns(s)
+	s.Must("d1", "grep row /var/lib/skep/volumes/db/_data/table && rm -r /var/lib/skep/volumes && rmdir /var/lib/skep")
 	if left := s.Must("d1", `find /etc /var/lib /run/skep /run/containerd -xdev -name '*skep*' 2>/dev/null || true; find /run/over/usr/upper -type f -not -name systemctl`); left != "" {
 		s.Errorf("left behind:\n%s", left)
 	}

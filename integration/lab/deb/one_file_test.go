@@ -36,6 +36,7 @@ func TestTheOneFileFromInstallToPurge(t *testing.T) {
 		{"one command starts the daemon, and can be repeated", installFile},
 		{"containers keep their runtime after an upgrade", upgradeFile},
 		{"the previous version returns once", returnToPrevious},
+		{"an upgrade leaves a disabled or stopped daemon as it is", upgradeWithOperatorsChoice},
 		{"the package takes its place", changeToPackage},
 		{"it takes the node and the settings of a removed package", changeFromPackage},
 		{"the package returns, and starts with the host", changeToPackage},
@@ -135,6 +136,17 @@ func returnToPrevious(s *fixture.Stage) {
 	keepsContainers(s, "ctl install --previous")
 	s.MustExit("d1", "ctl install --previous", 1, "this host has no previous version")
 	s.Must("d1", "cmp "+firstFile+" /usr/local/bin/ctl && cmp "+secondFile+" /usr/local/lib/skep/ctl.newer")
+}
+
+func upgradeWithOperatorsChoice(s *fixture.Stage) {
+	s.Must("d1", "systemctl disable skep")
+	keepsContainers(s, secondFile+" install", "the daemon stays disabled", "the daemon runs")
+	s.Must("d1", "systemctl stop skep && "+secondFile+" install", "To start its daemon")
+	s.MustExit("d1", "systemctl is-active skep || systemctl is-enabled skep", 1, "inactive", "disabled")
+	s.Must("d1", "systemctl reenable skep && ctl install --previous", "To start its daemon")
+	s.MustExit("d1", "systemctl is-enabled skep && systemctl is-active skep", 3, "inactive")
+	s.Must("d1", "ctl install", "the daemon runs")
+	s.Until("d1", "ctl node ls", "Ready")
 }
 
 func changeToPackage(s *fixture.Stage) {

@@ -254,9 +254,12 @@ func events(s stage) {
 	s.docker("events --since 5m --until 0s", "service create", "service update", "service remove", "container start", "container die", "exitCode=", "network remove")
 }
 
-// removal removes a node. A node that works is only removed with force.
+// removal removes a node. A node that works is only removed with force, and not while it has the data of a volume.
 func removal(s stage) {
 	s.MustExit("m1", s.client()+"node rm m1", 1, "manager")
+	s.MustExit("m1", s.client()+"node rm --force w1", 1, "has the data of volume probe")
+	s.Must("m1", "ctl service rm probe")
+	s.Until("m1", "ctl volume rm probe", "probe")
 	s.MustExit("m1", s.client()+"node rm w1", 1, "is not down and can't be removed")
 	s.docker("node rm --force w1", "w1")
 	s.Until("m1", s.client()+"node ls -q --filter name=w1", "")

@@ -33,13 +33,11 @@ func TestFirewalld1WorksWithoutManualSteps(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.start()
-	s.node(`for link in iifname oifname; do nft insert rule inet firewalld filter_FORWARD $link skep0 counter accept comment skep; done`) // as version 0.3 does
 	s.node("firewall-cmd --add-port=9000/tcp")
 	s.node(`firewall-cmd --add-rich-rule='rule icmp-type name="timestamp-request" drop'`) // IPv6 has no such type
 	if err := s.Hosts["m1"].StartDaemon(s.Ctx); err != nil {
 		t.Fatal(err)
 	}
-	s.Until("m1", `nft list table inet firewalld | grep 'comment "skep"'`, "")
 	s.tell()
 }
 

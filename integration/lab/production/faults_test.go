@@ -22,6 +22,8 @@ const (
 	// These limit the time without a replicated database: until Patroni's lock of 20 s has expired and the roles have changed, and
 	// until the clients of a proxy on a lost host have connected to another one.
 	patroniLimit, proxyLimit = 40 * time.Second, 10 * time.Second
+	// hangLimit is the time after which the members of a replicated database kill themselves on a hung disk.
+	hangLimit = 60 * time.Second
 	// verdictLimit is the time after which "ctl explain" names a fault of a node that still sends heartbeats.
 	verdictLimit = 30 * time.Second
 	// keyChangeLimit is how long packets between hosts can be lost when two of them change their keys at once.
@@ -218,7 +220,7 @@ func drainAndReboot(t *trial, host string) {
 }
 
 // hangDisk stalls the disk with the state, the images and the local volumes. A database on a cluster volume must continue.
-// A replicated database fails over when the operator switches the host off. On a host without the database, the application also crashes.
+// A replicated database must fail over while the disk still hangs. On a host without the database, the application also crashes.
 func hangDisk(t *trial, host string) {
 	task := "ctl service ps -q -f desired-state=running " + t.databaseService() + " | sort"
 	before, at := t.do(task), time.Now()
@@ -234,14 +236,10 @@ func hangDisk(t *trial, host string) {
 	if t.had(database) {
 		t.awaitAlert(alertLimit, "SkepNodeSick", "node", host)
 	}
-	if after := t.do(task); after != before {
-		t.Errorf("the database has the tasks %q, want still %q, which can write", after, before)
-	}
 	if t.variant == replicated {
-		t.check(t.Hosts[host].Kill())
-		t.awaitDatabase(at, time.Since(at)+patroniLimit)
-		t.powerOn(host)
-		return
+		t.awaitDatabase(at, hangLimit+patroniLimit)
+	} else if after := t.do(task); after != before {
+		t.Errorf("the database has the tasks %q, want still %q, which can write", after, before)
 	}
 	t.check(t.Hosts[host].ReleaseDisk())
 	t.awaitPinnedDatabase(at)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/integration/internal/hostsetup"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 // This file has the faults during which a node sends heartbeats, and those in which a host boots from a copy of a disk.
@@ -132,7 +133,9 @@ func startClone(t *trial) {
 
 // revertDisk boots the host of the database from a snapshot of its disk. Only a pinned volume loses the rows since the snapshot.
 func revertDisk(t *trial) {
+	const snapshotAge = 2 * time.Minute // Skep need not notice a more recent snapshot
 	host := t.choose(t.host)
+	wait.Sleep(t.Ctx, snapshotAge-time.Since(t.unsaved.from))
 	at := t.cutPower(host)
 	if t.unsaved.to = t.outages[0].to; t.variant != pinned {
 		t.unsaved = span{}
@@ -140,6 +143,10 @@ func revertDisk(t *trial) {
 	t.check(t.Hosts[host].RestoreDisk(t.snapshot))
 	t.powerOn(host)
 	t.typedFrom(managerPage, t.admin, "Run these commands on another manager", "NODE="+host)
+	if t.variant == pinned {
+		t.prints(recoveryLimit, "ctl explain shop_db", "has returned to older data")
+		t.do("ctl explain shop_db | grep -o 'ctl volume use .*' | sh -e")
+	}
 	t.awaitPinnedDatabase(at)
 	if t.variant == replicated { // neither etcd nor PostgreSQL recovers from the older data
 		t.prints(recoveryLimit, "ctl node ls | grep -cE 'Ready +Active +(Leader|Reachable)'", "3\n")

@@ -46,15 +46,15 @@ func (s *swarm) finishUpdate(updated, outdated string) {
 	}
 }
 
-// checkReleasedDrain drains a host with the released ctl. Users of one without deadlines expect that all tasks stop at once.
+// checkReleasedDrain drains a host with the released ctl.
 func (s *swarm) checkReleasedDrain(host string) {
 	s.Helper()
 	manager := s.Members[0]
 	s.mustRun(manager, "/run/skep-lab/bin/released/ctl node update --availability drain "+host)
 	nodes, err := manager.Nodes(s.Context())
 	s.must(err)
-	if n := nodes[host].GetNode(); n == nil || (n.GetLeaveBy() != 0) != s.from.drainsWithDeadline() {
-		s.Errorf("node %v; should it have a deadline: %v", n, s.from.drainsWithDeadline())
+	if n := nodes[host].GetNode(); n.GetLeaveBy() == 0 {
+		s.Errorf("node %v, want one with a deadline", n)
 	}
 	s.must(cluster.Until(s.Context(), waitLimit, func(context.Context) error {
 		left := s.containers()

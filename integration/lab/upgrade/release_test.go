@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/testenv"
-	skepversion "github.com/skep-project/skep/internal/version"
 )
 
 // A release is a released version.
@@ -26,52 +26,47 @@ type release struct {
 	level   uint32 // its highest feature level
 }
 
-// releases are the released versions, the oldest first.
-var releases = []release{
-	{"5b875d3", "5b875d3d6151917b179594a5ee92b958edff34cf", 1},
-	{"dafcc25", "dafcc25133d748d9637c52b97c63c47af9e281c9", 2},
-	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
-	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
-	{"v0.2.0", "e8840b5732944f214ba535acd4e87ef245df55f1", 4},
-	{"v0.2.1-0.20261230012749-dd07d7e4f3f2", "dd07d7e4f3f233697f6a2fbcbfbb06b8adac84b9", 4},
-	{"v0.3.0", "6ba5c21e3e285e63def4d19abd34f7717fa15b47", 5},
-	{"v0.3.1-0.20270102150229-b260977a6f38", "b260977a6f38c4f9ff486b07f87b7b9f62ce86c6", 5},
+// previousReleases work beside today's program. Only the first one is in CI.
+var previousReleases = []release{
+	{"v0.4.1-0.20270105090053-340b8e46ad2d", "340b8e46ad2d637cebb7a8b41a927b9c9d949cc0", 6},
 	{"v0.4.0", "72de98075f6dc2b205cc60887205401b6d5b6109", 6},
 }
 
-// recentReleases returns the last release of the previous feature level, and all later ones.
-func recentReleases() []release {
-	next := slices.IndexFunc(releases, release.hasLatestLevel)
-	if next < 0 {
-		next = len(releases)
-	}
-	return releases[next-1:]
+// olderReleases are below the floor, and need the direct route. Only the first one is in CI.
+var olderReleases = []release{
+	{"v0.3.0", "6ba5c21e3e285e63def4d19abd34f7717fa15b47", 5},
+	{"v0.2.0", "e8840b5732944f214ba535acd4e87ef245df55f1", 4},
+	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
+	{"dafcc25", "dafcc25133d748d9637c52b97c63c47af9e281c9", 2},
+	{"5b875d3", "5b875d3d6151917b179594a5ee92b958edff34cf", 1},
 }
 
-// isRecent reports whether r is one of [recentReleases]. The tests of the others are long.
-func (r release) isRecent() bool { return slices.Contains(recentReleases(), r) }
+// forEach runs test for the releases at the same time, because most of a test waits.
+func forEach(t *testing.T, releases []release, test func(*testing.T, release)) {
+	t.Helper()
+	for i, r := range releases {
+		t.Run(r.commit[:8], func(t *testing.T) {
+			if i > 0 {
+				testenv.Long(t)
+			}
+			t.Parallel()
+			test(t, r)
+		})
+	}
+}
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }
 
-// checksAddresses reports whether a node of the released program checks the addresses in the packets of other nodes.
-func (r release) checksAddresses() bool { return r.level >= 4 }
-
-// drainsWithDeadline reports whether the released ctl lets the tasks of a drained node serve until their successors are prepared.
-func (r release) drainsWithDeadline() bool { return r.level >= 4 }
-
-// hasLatestLevel reports whether the released program opens everything that the new one stores.
-func (r release) hasLatestLevel() bool { return r.level == skepversion.FeatureLevel }
-
 // programs returns the paths of the released ctl and of its container runtime. The runtime takes minutes to build, so only
-// the long tests have the released one, since version 0.2. The others have today's.
+// the long tests of the previous releases have the released one. The others have today's.
 func (r release) programs(t *testing.T) []string {
 	t.Helper()
 	// Without optimizations, the compiler is a third faster. The standard library is the one that make has compiled.
 	const unoptimized, std = "-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false"
 	ctl := r.build(t, ".", "./cmd/ctl", []string{"CGO_ENABLED=0", "GOFIPS140=certified"},
 		unoptimized, std, "-ldflags=-s -w -X github.com/skep-project/skep/internal/version.Version="+r.version)
-	if !testenv.IsLong() || r.level < 4 {
+	if !testenv.IsLong() || r.level < featurelevel.Floor {
 		return append(todaysRuntime(t), ctl)
 	}
 	runtime := func(pkg, cgo string) string {

@@ -14,16 +14,7 @@ import (
 func TestNodesOfBothVersionsAvoidADeadHostOfTheOther(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	for i, r := range releases {
-		// The last release of each level from version 0.2 on is enough.
-		if superseded := i+1 < len(releases) && releases[i+1].level == r.level; r.level < 4 || superseded {
-			continue
-		}
-		t.Run(r.commit[:8], func(t *testing.T) {
-			t.Parallel()
-			avoidDeadHosts(newSwarm(t, r))
-		})
-	}
+	avoidDeadHosts(newSwarm(t, previousReleases[0], 3))
 }
 
 func avoidDeadHosts(s *swarm) {

@@ -43,7 +43,7 @@ unset HTTPS_PROXY # the released version uses it between nodes
 exec "/run/skep-lab/bin/$(cat /run/skep-lab/host/version 2>/dev/null || echo released)/ctl" "$@"
 `
 
-// A swarm is three managers and two workers that start with the released version.
+// A swarm has managers and two workers that start with the released version.
 type swarm struct {
 	*testing.T
 	*cluster.Fleet
@@ -52,10 +52,10 @@ type swarm struct {
 }
 
 // newSwarm creates the swarm, with a global service and a replicated one.
-func newSwarm(t *testing.T, from release) *swarm {
+func newSwarm(t *testing.T, from release, managers int) *swarm {
 	t.Helper()
 	bin := binaries(t, from)
-	f, err := cluster.New(t.Context(), cluster.Config{Ctl: filepath.Join(bin, "ctl"), Managers: 3, Workers: 2})
+	f, err := cluster.New(t.Context(), cluster.Config{Ctl: filepath.Join(bin, "ctl"), Managers: managers, Workers: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,15 +100,21 @@ func (s *swarm) member(name string) *cluster.Member {
 	return s.Members[slices.IndexFunc(s.Members, func(m *cluster.Member) bool { return m.Name() == name })]
 }
 
-// install replaces the ctl of a host and restarts its daemon, as a package does. It
-// returns when all nodes are ready.
-func (s *swarm) install(v version, host string) {
+// replace replaces the ctl of a host and restarts its daemon, as a package does.
+func (s *swarm) replace(v version, host string) {
 	s.Helper()
-	began := time.Now()
 	m := s.member(host)
 	s.must(m.StopDaemon(s.Context()))
 	s.must(os.WriteFile(filepath.Join(m.Dir(), "version"), []byte(v), 0o644))
 	s.must(m.Start(s.Context()))
+}
+
+// install is replace, and returns when all nodes are ready.
+func (s *swarm) install(v version, host string) {
+	s.Helper()
+	began := time.Now()
+	m := s.member(host)
+	s.replace(v, host)
 	s.must(s.AwaitReady(s.Context(), waitLimit))
 	runs, err := m.Run(s.Context(), "ctl version --format '{{.Server.Version}}'")
 	s.must(err)

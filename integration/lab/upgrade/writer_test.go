@@ -8,13 +8,16 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
+	"os/exec"
 	"strings"
 	"sync"
 
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/internal/featurelevel"
 )
 
 // writtenServices is how many services of the writer exist at a time.
@@ -24,6 +27,8 @@ const writtenServices = 5
 // after another, and records what was acknowledged. Its commands may use any manager.
 type writer struct {
 	hosts string
+	// run runs ctl with the arguments, and returns its exit code.
+	run   func(ctx context.Context, args []string, errs io.Writer) int
 	stop  context.CancelFunc
 	ended chan struct{}
 
@@ -41,7 +46,16 @@ func (s *swarm) startWriter() {
 		hosts = append(hosts, "unix://"+m.MachinePath("/run/skep/ctl.sock"))
 	}
 	ctx, stop := context.WithCancel(s.Context())
-	s.writer = &writer{hosts: strings.Join(hosts, ","), stop: stop, ended: make(chan struct{}), services: map[string]string{}}
+	s.writer = &writer{hosts: strings.Join(hosts, ","), stop: stop, ended: make(chan struct{}), services: map[string]string{}, run: runToday}
+	if s.from.level < featurelevel.Floor { // today's ctl does not change the services of such a swarm
+		programs := s.from.programs(s.T)
+		s.writer.run = func(ctx context.Context, args []string, errs io.Writer) int {
+			cmd := exec.CommandContext(ctx, programs[len(programs)-1], args[1:]...)
+			cmd.Stderr = errs
+			_ = cmd.Run() // the exit code is -1 if it has not run
+			return cmd.ProcessState.ExitCode()
+		}
+	}
 	go func() {
 		defer close(s.writer.ended)
 		for round := 1; ctx.Err() == nil && s.writer.round(round); round++ {
@@ -51,6 +65,10 @@ func (s *swarm) startWriter() {
 		stop()
 		<-s.writer.ended
 	})
+}
+
+func runToday(ctx context.Context, args []string, errs io.Writer) int {
+	return cli.Main(ctx, args, iostreams.Streams{In: strings.NewReader(""), Out: io.Discard, Err: errs})
 }
 
 // round creates a service, changes it and a node's label, and removes an old service. It
@@ -75,7 +93,7 @@ func (w *writer) ctl(line string, record func()) bool {
 	args := append([]string{"ctl", "--host", w.hosts}, strings.Fields(line)...)
 	for {
 		var errs bytes.Buffer
-		code := cli.Main(ctx, args, iostreams.Streams{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &errs})
+		code := w.run(ctx, args, &errs)
 		switch {
 		case code == 0:
 			record()
@@ -95,13 +113,9 @@ func (w *writer) acknowledged() (int, error) {
 	return w.writes, w.err
 }
 
-// checkWrites writes through each manager and waits for more writes of the writer. It then
-// checks that every manager has exactly the acknowledged values.
-func (s *swarm) checkWrites(step string) {
+// awaitWrites waits until the swarm has acknowledged more writes of the writer.
+func (s *swarm) awaitWrites() {
 	s.Helper()
-	for _, m := range s.Managers() {
-		s.mustRun(m, fmt.Sprintf("ctl node update --label-add %s=%s w2", m.Name(), step))
-	}
 	enough, err := s.writer.acknowledged()
 	s.must(err)
 	enough += 3
@@ -112,6 +126,23 @@ func (s *swarm) checkWrites(step string) {
 		}
 		return err
 	}))
+}
+
+// withoutWriter runs f while the writer pauses between two commands.
+func (s *swarm) withoutWriter(f func()) {
+	s.writer.mu.Lock()
+	defer s.writer.mu.Unlock()
+	f()
+}
+
+// checkWrites writes through each manager and waits for more writes of the writer. It then
+// checks that every manager has exactly the acknowledged values.
+func (s *swarm) checkWrites(step string) {
+	s.Helper()
+	for _, m := range s.Managers() {
+		s.mustRun(m, fmt.Sprintf("ctl node update --label-add %s=%s w2", m.Name(), step))
+	}
+	s.awaitWrites()
 	s.writer.mu.Lock()
 	defer s.writer.mu.Unlock()
 	for _, m := range s.Managers() {

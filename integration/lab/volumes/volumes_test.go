@@ -25,7 +25,7 @@ func TestAPinnedVolumeWaitsForItsNode(t *testing.T) {
 	for _, name := range []string{"w1", "w2"} {
 		s.Must(name, "ctl swarm join --token "+token+" m1:2377")
 	}
-	s.Must("m1", `ctl service create -q --name db --constraint node.role==worker --update-monitor 1s --stop-grace-period 1s --mount source=db,target=/data,volume-opt=pin=true `+
+	s.Must("m1", `ctl service create -q --name db --constraint node.role==worker --update-monitor 1s --stop-grace-period 1s --mount source=db,target=/data `+
 		`alpine sh -c 'echo row >>/data/table; sync; exec sleep 1d'`)
 	node := strings.TrimSpace(s.Must("m1", `ctl service ps db --format '{{.Node}}'`))
 	other := map[string]string{"w1": "w2", "w2": "w1"}[node]

@@ -44,6 +44,8 @@ type recorder struct {
 	dir string
 	// exports sets the variables of each command.
 	exports string
+	// verbs has further commands of the transcripts, besides "await". Each gets the host and the rest of its line.
+	verbs map[string]func(host, argument string)
 }
 
 func TestRecordARelease(t *testing.T) {
@@ -134,9 +136,12 @@ func (r recorder) follow(transcript string) {
 	previous := ""
 	for _, c := range guide.Commands(string(r.read("testdata/" + transcript))) {
 		line := strings.ReplaceAll(c.Line, "$PREVIOUS", strings.TrimSpace(previous))
-		if condition, waits := strings.CutPrefix(line, "await "); waits {
-			r.await(c.Host, condition)
-		} else {
+		switch verb, argument, _ := strings.Cut(line, " "); {
+		case verb == "await":
+			r.await(c.Host, argument)
+		case r.verbs[verb] != nil:
+			r.verbs[verb](c.Host, argument)
+		default:
 			previous = r.shell(c.Host, "set -e; cd /tmp; "+line)
 		}
 	}

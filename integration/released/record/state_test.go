@@ -49,7 +49,8 @@ func (r recorder) recordState() {
 			r.Fatalf("pack the state of %s: %v: %s", host, err, out)
 		}
 	}
-	r.recordJournals(r.recordLog())
+	r.must(os.CopyFS(filepath.Join(r.dir, "made/first-snapshot"), statedir.FirstSnapshot(r.T, r.unpack(leader))))
+	r.recordJournals(r.recordLog(), storedHosts...)
 	r.recordProtos()
 }
 
@@ -63,12 +64,10 @@ func (r recorder) unpack(host string) string {
 	return dir
 }
 
-// recordLog writes the first snapshot of the leader's log, and the state after all its entries.
+// recordLog writes the state after all entries of the leader's log, from its recorded first snapshot.
 func (r recorder) recordLog() *store.Snapshot {
 	dir, s := r.unpack(leader), store.New()
-	first := statedir.FirstSnapshot(r.T, dir)
-	r.must(os.CopyFS(filepath.Join(r.dir, "made/first-snapshot"), first))
-	statedir.ReplaceSnapshots(r.T, dir, first)
+	statedir.ReplaceSnapshots(r.T, dir, os.DirFS(filepath.Join(r.dir, "made/first-snapshot")))
 	statedir.Replay(r.T, dir, s, math.MaxUint64)
 	var state bytes.Buffer
 	r.must(s.Snapshot().Encode(&state))
@@ -77,9 +76,9 @@ func (r recorder) recordLog() *store.Snapshot {
 }
 
 // recordJournals writes for each agent the index of its last assignments, and its numbers of managers, tasks and running tasks.
-func (r recorder) recordJournals(swarm *store.Snapshot) {
+func (r recorder) recordJournals(swarm *store.Snapshot, hosts ...string) {
 	var rows table
-	for _, host := range storedHosts {
+	for _, host := range hosts {
 		w, node := statedir.OpenJournal(r.T, r.unpack(host))
 		tasks := 0
 		for task := range swarm.Tasks() {

@@ -16,7 +16,7 @@ import (
 )
 
 // FeatureLevel is the lowest level of a swarm in which all examples have their faults.
-const FeatureLevel = featurelevel.Second
+const FeatureLevel = featurelevel.Floor + 1
 
 // Name is the host name of the examples.
 const Name = "faulty"
@@ -74,7 +74,11 @@ var examples = map[nodefault.Code]edit{
 	nodefault.LogDiskFailing: logDisk(modelv1.LogDiskFault_CAUSE_FAILING),
 
 	nodefault.WrongClock:   func(v *controlv1.NodeView, _ time.Time) { v.Node.Status.ClockAhead = -int64(time.Hour) },
-	nodefault.OlderVersion: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.FeatureLevel = featurelevel.First },
+	nodefault.OlderVersion: func(v *controlv1.NodeView, _ time.Time) { v.Node.Description.FeatureLevel = featurelevel.Floor },
+	nodefault.VersionTooOld: func(v *controlv1.NodeView, now time.Time) {
+		v.Node.Description.FeatureLevel = featurelevel.Floor - 1
+		v.Node.Status.State, v.Node.Status.LostSince = modelv1.NodeState_NODE_STATE_UNKNOWN, now.Add(-time.Minute).UnixNano()
+	},
 }
 
 func hostProblem(check string, broken bool) edit {
@@ -94,7 +98,7 @@ func Healthy(now time.Time) *controlv1.NodeView {
 	v := &controlv1.NodeView{Node: &modelv1.Node{
 		Id: id.ID{0: 0xfa, 15: 1}.Bytes(), Role: modelv1.Role_ROLE_WORKER, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED,
 		Spec:        &modelv1.NodeSpec{Role: modelv1.Role_ROLE_WORKER, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
-		Description: &modelv1.NodeDescription{Hostname: Name, Version: "v1.0.0", FeatureLevel: featurelevel.Sixth},
+		Description: &modelv1.NodeDescription{Hostname: Name, Version: "v1.0.0", FeatureLevel: FeatureLevel},
 		Status:      &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 	}}
 	certificateOfAge(time.Hour)(v, now)

@@ -9,10 +9,5 @@ const refused = "refused, because the holder "
 // Refused returns the state of a port for which the holder does not have a task, and which the holder does not forward.
 func Refused(holder string) string { return refused + holder + " has no running task" }
 
-// RefusedByOlder returns the state of a port for some clients only, which the holder does not know.
-func RefusedByOlder(holder string) string {
-	return refused + holder + " has an older version, which does not serve limited ports"
-}
-
-// IsRefused reports whether the cause of a finding contains the result of [Refused] or [RefusedByOlder].
+// IsRefused reports whether the cause of a finding contains the result of [Refused].
 func IsRefused(cause string) bool { return strings.Contains(cause, refused) }

@@ -22,9 +22,6 @@ import (
 )
 
 const (
-	// retryMin and retryMax limit the delay before a stream is opened again.
-	retryMin = 50 * time.Millisecond
-	retryMax = time.Second
 	// helloTimeout limits the wait for a peer's hello message.
 	helloTimeout = 5 * time.Second
 	// probeTimeout limits the check whether an address refuses connections. probePause is
@@ -36,6 +33,9 @@ const (
 	// leaveTimeout limits the sending of queued messages to a removed member.
 	leaveTimeout = time.Second
 )
+
+// backoff has the delays before a stream is opened again.
+var backoff = wait.Backoff{First: 50 * time.Millisecond, Max: time.Second}
 
 // peer is the connection to one member.
 type peer struct {
@@ -223,7 +223,7 @@ func (p *peer) lastError() error {
 
 // run keeps a stream to the peer open until ctx ends or the peer is removed.
 func (p *peer) run(ctx context.Context, h consensus.Handler) {
-	delay := retryMin
+	delay := backoff.First
 	logged := loggedErrors{}
 	var probe sync.WaitGroup // runs beside the next stream, because probing a live process takes a while
 	defer probe.Wait()
@@ -237,7 +237,7 @@ func (p *peer) run(ctx context.Context, h consensus.Handler) {
 		h.ReportUnreachable(p.id)
 		p.t.returnToRecord(p)
 		if wasUp {
-			delay, logged = retryMin, loggedErrors{}
+			delay, logged = backoff.First, loggedErrors{}
 			probe.Go(func() {
 				if p.portClosed(ctx) {
 					h.PeerGone(p.id)
@@ -253,9 +253,9 @@ func (p *peer) run(ctx context.Context, h consensus.Handler) {
 			p.stop()
 			return
 		case <-p.reachable:
-			delay = retryMin
+			delay = backoff.First
 		case <-time.After(delay/2 + rand.N(delay)):
-			delay = min(2*delay, retryMax)
+			delay = backoff.Next(delay)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestInvalidStreamsAreRefused(t *testing.T) {
 		"another cluster":                  {&raftv1.StreamRequest{From: 1, To: 2, Hello: other(func(h *rpcv1.Hello) { h.Cluster = id.New().Bytes() })}, "another cluster"},
 		"another history":                  {&raftv1.StreamRequest{From: 1, To: 2, Hello: other(func(h *rpcv1.Hello) { h.History = id.New().Bytes() })}, "force-new-cluster"},
 		"not in FIPS mode":                 {&raftv1.StreamRequest{From: 1, To: 2, Hello: other(func(h *rpcv1.Hello) { h.Fips = false })}, "ctl daemon --fips"},
-		"too old for the feature level":    {&raftv1.StreamRequest{From: 1, To: 2, Hello: other(func(h *rpcv1.Hello) { h.FeatureLevel = 0 })}, "install the version that the other managers run"},
+		"too old for the feature level":    {&raftv1.StreamRequest{From: 1, To: 2, Hello: other(func(h *rpcv1.Hello) { h.FeatureLevel = 0 })}, "install the same version on all managers"},
 		"for another member":               {&raftv1.StreamRequest{From: 1, To: 3, Hello: good}, "is for member"},
 		"without a sender":                 {&raftv1.StreamRequest{To: 2, Hello: good}, "from member"},
 		"from itself":                      {&raftv1.StreamRequest{From: 2, To: 2, Hello: good}, "from member"},

@@ -18,7 +18,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/consensus"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -52,7 +51,7 @@ type Config struct {
 	// FIPS reports whether peers must be in FIPS 140-3 mode. Nil means that they need not
 	// be.
 	FIPS func() bool
-	// FeatureLevel returns the feature level of the cluster, which every peer must support.
+	// FeatureLevel returns the feature level that every peer must support.
 	// Nil means that it is not checked.
 	FeatureLevel func() uint32
 	// OnHello is called with each peer's hello message.
@@ -303,9 +302,9 @@ func (t *Transport) checkHello(raftID uint64, theirs *rpcv1.Hello) error {
 		return fmt.Errorf("member %016x is not in FIPS 140-3 mode, which the swarm requires: start its daemon as \"ctl daemon --fips\"", raftID)
 	}
 	if t.cfg.FeatureLevel != nil {
-		if has, needs := max(theirs.GetFeatureLevel(), featurelevel.First), t.cfg.FeatureLevel(); has < needs {
-			return fmt.Errorf("member %016x runs version %s, which supports feature levels up to %d, and the swarm uses level %d: install the version that the other managers run",
-				raftID, theirs.GetVersion(), has, needs)
+		if needs := t.cfg.FeatureLevel(); theirs.GetFeatureLevel() < needs {
+			return fmt.Errorf("member %016x runs version %s, and the members with version %s need feature level %d: install the same version on all managers",
+				raftID, theirs.GetVersion(), ours.GetVersion(), needs)
 		}
 	}
 	if t.cfg.OnHello != nil {

@@ -23,7 +23,7 @@ import (
 // CheckService returns an error if the service old, which is nil for a new one, cannot become svc. tx has the revisions of svc.
 // It checks each revision that can run, because the spec applies to all: a new slot beside canaries gets the current one.
 func CheckService(tx *store.Tx, old, svc *modelv1.Service) error {
-	if tx.FeatureLevel() < featurelevel.Fifth || proto.Equal(old, svc) {
+	if proto.Equal(old, svc) {
 		return nil
 	}
 	snap, name, templates := tx.Snapshot, svc.GetSpec().GetName(), liveTemplates(tx.Snapshot, svc)

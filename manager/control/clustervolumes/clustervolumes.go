@@ -83,7 +83,7 @@ type volumeRequest interface {
 func (s *Server) change(ctx context.Context, msg volumeRequest, fn func(*store.Tx, *modelv1.ClusterVolume) error) error {
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		v, err := Find(snap, msg.GetRef())
-		return idOf(v.GetId()), err
+		return id.Of(v.GetId()), err
 	}
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		if v := tx.ClusterVolume(x); v != nil {
@@ -114,10 +114,4 @@ func serializeService(tx *store.Tx, service string) error {
 // refuse returns an ErrFailedPrecondition with a hint.
 func refuse(hint, format string, args ...any) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), hint)
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

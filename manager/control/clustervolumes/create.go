@@ -28,10 +28,7 @@ const MaxVolumes = 1000
 
 // CreateClusterVolume stores a cluster volume. It changes nothing if one with the same settings exists.
 func (s *Server) CreateClusterVolume(ctx context.Context, msg *controlv1.CreateClusterVolumeRequest) (*controlv1.CreateClusterVolumeResponse, error) {
-	check := func(snap *store.Snapshot) (id.ID, error) {
-		if has := snap.FeatureLevel(); has < featurelevel.Fifth {
-			return id.ID{}, request.RefuseLevel("cluster volumes need", featurelevel.Fifth, has)
-		}
+	check := func(*store.Snapshot) (id.ID, error) {
 		return id.New(), volumespec.ValidateCluster(msg.GetSpec())
 	}
 	_, err := request.Change(ctx, s.cfg.DB, msg, check, func(tx *store.Tx, x id.ID) error { return s.create(tx, x, proto.CloneOf(msg.GetSpec())) })
@@ -80,7 +77,7 @@ func refuseRemoving(operation, name string) error {
 func checkName(snap *store.Snapshot, spec *modelv1.ClusterVolumeSpec) error {
 	const hint = "choose another name"
 	if pin := snap.VolumeByName(spec.GetName()); pin != nil {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "a volume with this name is pinned to node %s", display.NodeNameOf(snap, idOf(pin.GetNode()))), hint)
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "a volume with this name is pinned to node %s", display.NodeNameOf(snap, id.Of(pin.GetNode()))), hint)
 	}
 	for u := range allUses(snap, featurelevel.IsVolume) {
 		if u.volume == spec.GetName() {

@@ -37,7 +37,7 @@ func (s *Server) DetachClusterVolume(ctx context.Context, msg *controlv1.DetachC
 	}
 	resp = &controlv1.DetachClusterVolumeResponse{}
 	err = s.change(ctx, msg, func(tx *store.Tx, v *modelv1.ClusterVolume) (err error) {
-		if resp, err = detach(tx.Snapshot, v, msg); err != nil || proto.Equal(v, tx.ClusterVolume(idOf(v.GetId()))) {
+		if resp, err = detach(tx.Snapshot, v, msg); err != nil || proto.Equal(v, tx.ClusterVolume(id.Of(v.GetId()))) {
 			return err
 		}
 		return tx.PutClusterVolume(v)
@@ -90,7 +90,7 @@ func dropUnconfirmed(snap *store.Snapshot, v *modelv1.ClusterVolume) (hosts []st
 			v.Attachments, v.Unverified, v.SilentHostsOff = nil, false, false
 			hosts = append(hosts, "any host")
 		case w.Action == clustervolume.Unpublish && !hasMount(snap.Node(w.Node), v):
-			v.Attachments = slices.DeleteFunc(v.Attachments, func(a *modelv1.VolumeAttachment) bool { return idOf(a.GetNode()) == w.Node })
+			v.Attachments = slices.DeleteFunc(v.Attachments, func(a *modelv1.VolumeAttachment) bool { return id.Of(a.GetNode()) == w.Node })
 			hosts = append(hosts, display.NodeNameOf(snap, w.Node))
 		default:
 			continue
@@ -129,7 +129,7 @@ func checkNotHeld(snap *store.Snapshot, v *modelv1.ClusterVolume) error {
 
 // CheckNodeRemoval returns an error while a node has an attachment, or can have one since a restore. ref names the node in the error.
 func CheckNodeRemoval(snap *store.Snapshot, n *modelv1.Node, ref string) error {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	for v := range snap.ClusterVolumes() {
 		name, attached := v.GetSpec().GetName(), volumespec.AttachmentTo(v, n.GetId()) != nil
 		if !attached && !v.GetUnverified() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/clustervolume"
@@ -54,7 +55,7 @@ func (r role) services(snap *store.Snapshot) map[string]*modelv1.Service {
 
 // ofTarget returns the driver for which the target revision of a service has this role, or "". svc may be nil.
 func (r role) ofTarget(snap *store.Snapshot, svc *modelv1.Service) string {
-	return r.driver(snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer())
+	return r.driver(snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer())
 }
 
 // checkRoles checks the roles that a service gives up and takes. old is nil for a new service, and svc for a removed one.
@@ -76,7 +77,7 @@ func (r role) checkIdle(snap *store.Snapshot, driver string) error {
 	for v := range snap.ClusterVolumes() {
 		if name := v.GetSpec().GetName(); v.GetSpec().GetDriver() == driver && len(v.GetAttachments()) > 0 {
 			return refuse("free the volume first; to see how: "+inspectCommand(name),
-				"it runs the %s of driver %s, whose volume %s is attached to %s", r.name, driver, name, display.NodeNameOf(snap, idOf(v.GetAttachments()[0].GetNode())))
+				"it runs the %s of driver %s, whose volume %s is attached to %s", r.name, driver, name, display.NodeNameOf(snap, id.Of(v.GetAttachments()[0].GetNode())))
 		}
 	}
 	return nil

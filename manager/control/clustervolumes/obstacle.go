@@ -173,7 +173,7 @@ func NodePluginStep(snap *store.Snapshot, v *modelv1.ClusterVolume) string {
 
 // OtherUserStep returns the command that frees a single volume from the tasks of other services, or "" if it has none.
 func OtherUserStep(snap *store.Snapshot, v *modelv1.ClusterVolume, service id.ID) string {
-	others := slices.DeleteFunc(slices.Collect(snap.Whole().TasksByClusterVolume(idOf(v.GetId()))), func(t *store.Task) bool {
+	others := slices.DeleteFunc(slices.Collect(snap.Whole().TasksByClusterVolume(id.Of(v.GetId()))), func(t *store.Task) bool {
 		return t.Service == service || !t.HoldsReplica()
 	})
 	if len(others) == 0 || !volumespec.IsSingle(v) {
@@ -199,7 +199,7 @@ func detachStep(snap *store.Snapshot, volume string, nodes ...id.ID) string {
 func lostNodeRef(snap *store.Snapshot, node id.ID) string {
 	name, ref := display.NodeNameOf(snap, node), display.NodeRefOf(snap, node)
 	for n := range snap.Nodes() {
-		if idOf(n.GetId()) != node && !clustervolume.IsLost(n) && display.NodeName(n) == name {
+		if id.Of(n.GetId()) != node && !clustervolume.IsLost(n) && display.NodeName(n) == name {
 			return ref + " (the former node " + node.Short() + ")"
 		}
 	}

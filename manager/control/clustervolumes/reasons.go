@@ -33,11 +33,11 @@ func (r Reasons) AddTo(tasks ...*controlv1.TaskView) {
 			continue
 		}
 		for _, x := range t.GetClusterVolumes() {
-			v := r.snap.ClusterVolume(idOf(x))
+			v := r.snap.ClusterVolume(id.Of(x))
 			if _, ok := r.known[v]; !ok && v != nil {
 				r.known[v] = Obstacles(r.snap, v)
 			}
-			t.Reason = cmp.Or(t.GetReason(), reasonOn(idOf(t.GetNode()), v, r.known[v]))
+			t.Reason = cmp.Or(t.GetReason(), reasonOn(id.Of(t.GetNode()), v, r.known[v]))
 		}
 	}
 }

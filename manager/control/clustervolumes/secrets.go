@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -27,7 +28,7 @@ func (s *Server) resolveSecrets(tx *store.Tx, spec *modelv1.ClusterVolumeSpec) e
 	for _, secret := range spec.GetSecrets() {
 		ref := secret.GetName()
 		if len(secret.GetSecret()) > 0 {
-			ref = idOf(secret.GetSecret()).String()
+			ref = id.Of(secret.GetSecret()).String()
 		}
 		f, err := s.cfg.FindSecret(tx.Snapshot, ref)
 		if err == nil {
@@ -47,9 +48,9 @@ func (s *Server) resolveSecrets(tx *store.Tx, spec *modelv1.ClusterVolumeSpec) e
 func checkSecretsTotal(snap *store.Snapshot, spec *modelv1.ClusterVolumeSpec, rotated, data []byte) error {
 	total := 0
 	for _, s := range spec.GetSecrets() {
-		f, next := snap.File(idOf(s.GetSecret())), data
+		f, next := snap.File(id.Of(s.GetSecret())), data
 		if !bytes.Equal(s.GetSecret(), rotated) {
-			next = snap.File(idOf(f.GetRotation().GetNext())).GetData()
+			next = snap.File(id.Of(f.GetRotation().GetNext())).GetData()
 		}
 		total += max(len(f.GetData()), len(next))
 	}
@@ -72,7 +73,7 @@ func checkSecret(snap *store.Snapshot, f *modelv1.File) error {
 	case f.GetSpec().GetTemplateDriver() != "":
 		return refuse(hint, "secret %s is a template, which only a task can fill in", name)
 	}
-	next := snap.File(idOf(f.GetRotation().GetNext()))
+	next := snap.File(id.Of(f.GetRotation().GetNext()))
 	return cmp.Or(checkSecretData(name, f.GetData()), checkSecretData(name, next.GetData()))
 }
 

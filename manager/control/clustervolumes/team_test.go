@@ -13,7 +13,6 @@ import (
 	"github.com/skep-project/skep/manager/control/teams"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 func TestATeamRunsNoDriverAndMountsOnlyItsOwnVolumes(t *testing.T) {
@@ -85,7 +84,6 @@ func TestNoTeamOwnsTheSecretOfAVolume(t *testing.T) {
 func TestNoDriverGetsTheLoginForTheBackupsOfTheSwarm(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const login, bucket = `data: "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b"`, `spec {backup {repository: "s3:host/swarm" login: %q}}`
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		get(w, w.CreateSecret, `spec {name: "driver"}`, login)
 		get(w, w.CreateSecret, `spec {name: "swarm"}`, login)
 		w.must(w.volume("data", `secrets {key: "a" name: "driver"}`))

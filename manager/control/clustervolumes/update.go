@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -96,7 +97,7 @@ func checkFailover(snap *store.Snapshot, v *modelv1.ClusterVolume, next *modelv1
 		}
 	}
 	for _, a := range v.GetAttachments() {
-		if node := idOf(a.GetNode()); !lookup.IsReady(snap.Node(node)) && !a.GetHostOff() {
+		if node := id.Of(a.GetNode()); !lookup.IsReady(snap.Node(node)) && !a.GetHostOff() {
 			return refuse(detachStep(snap, next.GetName(), node),
 				"failover cannot begin while it is attached to the lost node %s, where an earlier writer can still run", display.NodeNameOf(snap, node))
 		}
@@ -133,7 +134,7 @@ func checkUnused(snap *store.Snapshot, v *modelv1.ClusterVolume) error {
 		return refuse("remove the service, or remove its mount and let the update complete: ctl service update --mount-rm TARGET "+services[0],
 			"%s", phrase.VolumeInUse(name, display.ServiceNames(services)))
 	}
-	for t := range snap.TasksByClusterVolume(idOf(v.GetId())) {
+	for t := range snap.TasksByClusterVolume(id.Of(v.GetId())) {
 		if canUse(t, v) {
 			return refuse(lastTaskStep(snap, v, t, "ctl volume rm "), "%s, which has not ended yet", phrase.VolumeInUse(name, "task "+display.TaskName(snap, t)))
 		}

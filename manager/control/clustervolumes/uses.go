@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -65,7 +66,7 @@ func liveTemplates(snap *store.Snapshot, svc *modelv1.Service) (all []*modelv1.T
 		return nil
 	}
 	for _, number := range lookup.LiveRevisions(snap, svc) {
-		all = append(all, snap.Revision(idOf(svc.GetId()), number).GetTemplate())
+		all = append(all, snap.Revision(id.Of(svc.GetId()), number).GetTemplate())
 	}
 	return all
 }
@@ -109,7 +110,7 @@ func servicesByVolume(snap *store.Snapshot) map[string][]string {
 // usesOf returns the uses of a volume in templates, and then those of the tasks that can still use it.
 func usesOf(snap *store.Snapshot, v *modelv1.ClusterVolume) []use {
 	uses := slices.Collect(allUses(snap, volumespec.IsCluster))
-	for t := range snap.TasksByClusterVolume(idOf(v.GetId())) {
+	for t := range snap.TasksByClusterVolume(id.Of(v.GetId())) {
 		svc := snap.Service(t.Service)
 		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
 			if volumespec.IsCluster(m) && canUse(t, v) {

@@ -3,6 +3,7 @@ package clustervolumes
 import (
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -43,7 +44,7 @@ func (vw Viewer) View(v *modelv1.ClusterVolume) *controlv1.ClusterVolumeView {
 
 // holder names the first display.MaxNames tasks.
 func (vw Viewer) holder(a *modelv1.VolumeAttachment, tasks []*store.Task) *controlv1.VolumeHolder {
-	node := idOf(a.GetNode())
+	node := id.Of(a.GetNode())
 	h := &controlv1.VolumeHolder{NodeName: display.NodeNameOf(vw.snap, node), Lost: !lookup.IsReady(vw.snap.Node(node))}
 	for _, t := range visible(vw.snap, tasks) {
 		if name := display.TaskName(vw.snap, t); len(h.GetTasks()) < display.MaxNames && !slices.Contains(h.GetTasks(), name) {

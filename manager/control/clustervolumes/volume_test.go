@@ -17,20 +17,10 @@ import (
 	"github.com/skep-project/skep/manager/clustervolume"
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/clustervolumes"
-	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-func TestLevelFourRefusesVolumesMountsAndDrivers(t *testing.T) {
-	w := &world{World: controltest.NewWorld(t, 1)}
-	w.EnableHandovers()
-	for _, err := range []error{w.volume("data", ""), w.service("db", writes("data")), w.service("api", container(`csi_controller: "csi.test"`))} {
-		w.refused(err, "feature level 5", "--feature-level")
-	}
-}
 
 func TestCreateSucceedsAgainOnlyWithTheSameSettings(t *testing.T) {
 	inWorld(t, func(w *world) {
@@ -157,7 +147,6 @@ func TestTheMethodsForOtherVolumesRefuseAClusterVolume(t *testing.T) {
 func TestAClusterVolumeIsNeitherACopyNorGetsOne(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.must(w.volume("data", ""))
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		for _, names := range []string{`copy: "data" name: "data"`, `copy: "old" name: "data"`, `copy: "data" name: "new"`} {
 			w.refused(try(w, w.UseVolume, names, `node: "dev02"`), "is a cluster volume", "use the copy under another name")
 		}

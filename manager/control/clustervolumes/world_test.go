@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -25,7 +26,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// world is a swarm at feature level 5 with the manager dev01 and the workers dev02 and dev03. The services disks and disks-api
+// world is a swarm with the manager dev01 and the workers dev02 and dev03. The services disks and disks-api
 // run the driver csi.test. The test plays the driver and the agents.
 type world struct {
 	*controltest.World
@@ -65,7 +66,6 @@ func inWorld(t *testing.T, test func(w *world)) {
 		w := &world{World: controltest.NewWorld(t, 1)}
 		w.DB = store.NewDB(w.Store, w)
 		w.SetCallNode(swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil}.Call)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
 		for n := byte(1); n <= 3; n++ {
 			if n > 1 {
 				w.Node(n, modelv1.Role_ROLE_WORKER)
@@ -226,7 +226,7 @@ func (w *world) report() {
 	snap := w.Snapshot()
 	for n := range snap.Nodes() {
 		name := n.GetDescription().GetHostname()
-		d := &modelv1.NodeDescription{Hostname: name, FeatureLevel: 5, WireguardKey: n.GetId(), History: snap.Cluster().GetHistory(),
+		d := &modelv1.NodeDescription{Hostname: name, FeatureLevel: featurelevel.Floor, WireguardKey: n.GetId(), History: snap.Cluster().GetHistory(),
 			Resources: &modelv1.Resources{NanoCpus: 4e9, MemoryBytes: 8 << 30}, CsiNodes: []*modelv1.CSINode{{Driver: "csi.test", NodeId: name}}}
 		for v := range snap.ClusterVolumesByNode(swarmtest.ID(n.GetId())) {
 			a := volumespec.AttachmentTo(v, n.GetId())

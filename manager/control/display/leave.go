@@ -1,6 +1,7 @@
 package display
 
 import (
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -28,7 +29,7 @@ func (e *Evictions) MustLeave(t *store.Task) bool {
 
 // Staying returns the tasks that must leave n and that no plan has stopped yet. n can be a changed copy of the stored node.
 func (e *Evictions) Staying(n *modelv1.Node) (tasks []*store.Task) {
-	for t := range e.snap.TasksByNode(idOf(n.GetId())) {
+	for t := range e.snap.TasksByNode(id.Of(n.GetId())) {
 		if t.HoldsReplica() && e.evicts(n, t) {
 			tasks = append(tasks, t)
 		}

@@ -34,7 +34,7 @@ func NodeName(n *modelv1.Node) string {
 	case n.GetDescription().GetHostname() != "":
 		return n.GetDescription().GetHostname()
 	}
-	return idOf(n.GetId()).String()
+	return id.Of(n.GetId()).String()
 }
 
 // NodeNames returns the names of nodes, separated by commas.
@@ -55,7 +55,7 @@ func SomeNodeNames(nodes []*modelv1.Node) string {
 }
 
 // NodeRef returns what names a node in a command to copy.
-func NodeRef(n *modelv1.Node) string { return shell.NodeRef(NodeName(n), idOf(n.GetId()).String()) }
+func NodeRef(n *modelv1.Node) string { return shell.NodeRef(NodeName(n), id.Of(n.GetId()).String()) }
 
 // NodeRefOf is NodeRef for a node that may have been removed.
 func NodeRefOf(snap *store.Snapshot, x id.ID) string {
@@ -120,10 +120,4 @@ func Membership(n *modelv1.Node) modelv1.Membership {
 		return modelv1.Membership_MEMBERSHIP_PENDING
 	}
 	return n.GetMembership()
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

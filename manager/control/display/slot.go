@@ -95,7 +95,7 @@ func NewCoverage(snap *store.Snapshot) Coverage {
 // LeftOut returns the nodes that satisfy the constraints of a global service and are not drained, but have no task that should
 // run. Of a job, it considers the nodes of the last run, and a completed task counts too.
 func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
-	x, revision, run := idOf(svc.GetId()), svc.GetTarget(), servicemode.LastRun(svc)
+	x, revision, run := id.Of(svc.GetId()), svc.GetTarget(), servicemode.LastRun(svc)
 	if !servicemode.HasNodeSlots(svc.GetSpec()) || svc.GetRemoving() || run == nil && servicemode.IsJob(svc.GetSpec()) {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	units "github.com/docker/go-units"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
@@ -63,7 +64,7 @@ func pendingReason(snap *store.Snapshot, t *store.Task) string {
 		if v == nil || !phrase.HasVolumeOn(t.Reason, v.GetName()) {
 			continue
 		}
-		status := snap.Node(idOf(v.GetNode())).GetStatus()
+		status := snap.Node(id.Of(v.GetNode())).GetStatus()
 		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN {
 			return t.Reason + lostFor(snap, status)
 		}
@@ -77,16 +78,16 @@ func KeptReason(snap *store.Snapshot, t *store.Task) string {
 	if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN {
 		return ""
 	}
-	v := reconcile.HoldingPin(snap, t)
-	if v == nil {
+	volume := reconcile.HoldingVolume(snap, t)
+	if volume == "" {
 		return ""
 	}
-	return phrase.VolumeOn(v.GetName(), NodeName(n)) + ", which " + phrase.NodeDown + lostFor(snap, n.GetStatus())
+	return phrase.VolumeOn(volume, NodeName(n)) + ", which " + phrase.NodeDown + lostFor(snap, n.GetStatus())
 }
 
-// unpinnedKeptReason returns why t, which no pin holds, keeps its slot although its node is down, or "".
+// unpinnedKeptReason returns why t, which no volume holds, keeps its slot although its node is down, or "".
 func unpinnedKeptReason(snap *store.Snapshot, t *store.Task) string {
-	if !reconcile.KeptWithoutPin(snap, t, snap.Now()) {
+	if !reconcile.KeptWithoutData(snap, t, snap.Now()) {
 		return ""
 	}
 	reason := "node " + NodeName(snap.Node(t.Node)) + " is down"

@@ -205,6 +205,10 @@ func (eb *eventBuilder) note(event *logv1.Event) {
 	if x, err := id.FromBytes(event.GetNode()); err == nil && !x.IsZero() {
 		e = eb.nodeEntry(x)
 	}
+	if event.GetType() == TypeVolume { // a team sees the event if it owns the name
+		attributes["node"] = e.Event.GetName()
+		e = Entry{Event: &controlv1.Event{Name: cut(event.GetName(), maxAttribute)}, Node: e.Node}
+	}
 	e.Event.Type = cut(event.GetType(), maxAttribute)
 	eb.add(e, cut(event.GetAction(), maxAttribute), event.GetReason(), attributes)
 }

@@ -46,3 +46,15 @@ func TestTheEventsOfAVolumeSayWhichDataIsInUse(t *testing.T) {
 		t.Errorf("events (-want +got):\n%s", diff)
 	}
 }
+
+func TestTheDeletionOfACopyIsAnEventOfThatVolume(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.do(putCluster(func(*modelv1.Cluster) {}))
+	w.do(putNode(dev01, func(*modelv1.NodeSpec) {}), seen(dev01, "dev01", ready, ""))
+	w.next()
+	w.do(&logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "volume", Action: "discard", Node: dev01.Bytes(), Name: "db.1-kept-0a"}}})
+	if diff := cmp.Diff([]string{"volume discard db.1-kept-0a node=dev01"}, w.next()); diff != "" {
+		t.Errorf("events (-want +got):\n%s", diff)
+	}
+}

@@ -154,7 +154,7 @@ func (e *explainer) storageFaults(tasks []*store.Task) {
 // serviceStorage adds the faults of the cluster volumes of a service, also without tasks, and those of its node plugins.
 func (e *explainer) serviceStorage(svc *modelv1.Service, tasks []*store.Task) {
 	e.storageFaults(tasks)
-	for _, v := range e.clusterVolumes(idOf(svc.GetId()), svc.GetTarget(), 1) {
+	for _, v := range e.clusterVolumes(id.Of(svc.GetId()), svc.GetTarget(), 1) {
 		e.volumeWaits(v, clustervolumes.Obstacle.IsFault)
 	}
 	for _, t := range tasks {
@@ -175,7 +175,7 @@ func (e *explainer) pluginFault(t *store.Task) {
 
 // nodeStorage adds the cluster volumes that wait for a node, and the faults of its node plugins.
 func (e *explainer) nodeStorage(n *modelv1.Node) {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	for v := range e.snap.ClusterVolumes() {
 		if volumespec.AttachmentTo(v, n.GetId()) != nil || v.GetUnverified() {
 			e.volumeWaits(v, func(o clustervolumes.Obstacle) bool { return slices.Contains(o.Nodes, x) })

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -15,7 +16,7 @@ import (
 func (w *world) rename(n byte, hostname string) {
 	w.Helper()
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
-		Node: num(n).Bytes(), Status: w.Snapshot().Node(num(n)).GetStatus(), Description: &modelv1.NodeDescription{Hostname: hostname},
+		Node: num(n).Bytes(), Status: w.Snapshot().Node(num(n)).GetStatus(), Description: &modelv1.NodeDescription{Hostname: hostname, FeatureLevel: featurelevel.Floor},
 	}}})
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/skep-project/skep/internal/id"
 )
 
 // slowCommit is the time for a change from which it delays tasks noticeably: each of them needs several changes until it
@@ -23,10 +25,10 @@ func (s *Server) explainCommits(ctx context.Context, e *explainer) {
 	ctx, stop := context.WithTimeout(ctx, commitTimesTimeout)
 	defer stop()
 	commit, write, err := s.cfg.Group.CommitTimes(ctx)
-	if err != nil || commit < slowCommit { // an older leader does not know the method
+	if err != nil || commit < slowCommit {
 		return
 	}
-	leader := e.nodeName(idOf(e.snap.Member(s.cfg.Group.Leader()).GetNode()))
+	leader := e.nodeName(id.Of(e.snap.Member(s.cfg.Group.Leader()).GetNode()))
 	cause := fmt.Sprintf("every step is slow: the leader %s takes %v to commit a change", leader, commit.Round(10*time.Millisecond))
 	if write < commit/2 {
 		e.add(rankDegraded, cause, "ctl node ls", fmt.Sprintf("its disk takes only %v of that: the other managers or the network are slow", write.Round(10*time.Millisecond)))

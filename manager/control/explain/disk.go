@@ -20,7 +20,7 @@ import (
 func (s *Server) askDisk(ctx context.Context, e *explainer, n *modelv1.Node) {
 	answers := len(e.silent) == 0 && s.cfg.Group.Contact() == nil
 	if answers && (e.noSpace != nil || nodefault.Has(n, nodefault.DiskPressure)) {
-		e.disk = s.cfg.Nodes.Disk(ctx, idOf(n.GetId()))
+		e.disk = s.cfg.Nodes.Disk(ctx, id.Of(n.GetId()))
 	}
 }
 
@@ -33,7 +33,7 @@ func (e *explainer) logSpace(n *modelv1.Node) {
 	if e.disk != nil {
 		evidence = append(evidence, "the disk of its containers and images has:")
 	}
-	command, largest := e.fullDisk(idOf(n.GetId()))
+	command, largest := e.fullDisk(id.Of(n.GetId()))
 	e.add(rankStopped, hostfault.FullDisk(display.NodeName(n)), command, append(evidence, largest...)...)
 }
 
@@ -51,7 +51,7 @@ func (e *explainer) fullDisk(node id.ID) (command string, evidence []string) {
 	if volumespec.ValidateName(first.GetVolume()) == nil { // the node has chosen the text
 		return "ctl volume inspect " + e.nodeRef(node) + "/" + first.GetVolume(), evidence
 	}
-	if t := e.snap.Task(idOf(first.GetTask())); t != nil {
+	if t := e.snap.Task(id.Of(first.GetTask())); t != nil {
 		return "ctl service ps " + e.snap.Service(t.Service).GetSpec().GetName(), evidence
 	}
 	return "ctl image prune", append(evidence, nodefault.OnHostNote)
@@ -60,7 +60,7 @@ func (e *explainer) fullDisk(node id.ID) (command string, evidence []string) {
 // diskObject returns the name of an object, with its task and its team.
 func (e *explainer) diskObject(o *dispatchv1.DiskObject) string {
 	task, team := "a removed task", e.snap.TeamOf(o.GetVolume())
-	t := e.snap.Task(idOf(o.GetTask()))
+	t := e.snap.Task(id.Of(o.GetTask()))
 	if t != nil {
 		task, team = display.TaskName(e.snap, t), cmp.Or(team, e.snap.TeamOfService(t.Service))
 		if t.Terminal() {

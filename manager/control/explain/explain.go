@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/nodes"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -76,7 +77,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case svc != nil:
 		resp.Object = "service " + svc.GetSpec().GetName()
 		tasks := e.currentTasks(svc)
-		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), tasks, nodesToCheck(snap, svc, tasks))
+		s.askNodes(ctx, e, unsettledTasks(snap, id.Of(svc.GetId())), tasks, nodesToCheck(snap, svc, tasks))
 		e.service(svc, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
@@ -89,12 +90,12 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 			`"ctl node ls" shows it; ask an admin for more`)
 	default:
 		resp.Object = "node " + display.NodeName(n)
-		if idOf(n.GetId()) == s.cfg.Self {
+		if id.Of(n.GetId()) == s.cfg.Self {
 			e.noSpace = s.cfg.Group.DiskSpace()
 		}
-		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))
+		manager := s.cfg.ManagerStatus(snap, id.Of(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
-			s.askNodes(ctx, e, nil, nil, []id.ID{idOf(n.GetId())})
+			s.askNodes(ctx, e, nil, nil, []id.ID{id.Of(n.GetId())})
 			s.askDisk(ctx, e, n)
 		}
 		e.node(s.cfg.Nodes.ReplacedHolders(ctx, snap).Corrected(n), manager)
@@ -176,7 +177,7 @@ func (s *Server) networkFaults(ctx context.Context, snap *store.Snapshot, nodes 
 		if found := unexplainedFaults(snap, node, answers[i].GetNetwork()); len(found) > 0 {
 			faults[node] = found
 		}
-		if errdefs.IsFailedPrecondition(errs[i]) { // other errors are those of older versions and of the check itself
+		if errdefs.IsFailedPrecondition(errs[i]) { // other errors are those of the check itself
 			silent[node] = errs[i].Error()
 		}
 	}
@@ -199,6 +200,8 @@ type explainer struct {
 	names map[string]int
 	// waits has the results of waitsOf, by the name of the volume.
 	waits map[string][]*volumeWait
+	// misplaced is read on first use.
+	misplaced volumes.Misplacements
 }
 
 // A rank is the position of a kind of finding in the answer.
@@ -285,10 +288,4 @@ func unsettledTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.Tas
 		tasks = append(tasks, display.Task(snap, t))
 	}
 	return tasks
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -154,7 +154,6 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 			}},
 		{name: "no replicas, with a minimum", ref: "web", cause: "web: its number of replicas is 0", command: "ctl service scale web=3",
 			fault: func(w *world) {
-				w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.MinAvailable = new(uint64(2)) })
 				if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 0 }); err != nil {
 					w.Fatal(err)
@@ -252,7 +251,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 		{name: "host that has joined again", ref: num(2).String(), cause: "dev01: it gets no tasks, because it is drained", command: "ctl node update --availability active " + num(2).String(),
 			fault: func(w *world) {
 				w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(), Status: &modelv1.NodeStatus{State: ready},
-					Description: &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: 2, WireguardKey: []byte{2}}}}})
+					Description: &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: featurelevel.Floor, WireguardKey: []byte{2}}}}})
 				w.SetAvailability(num(2).String(), drain)
 			}},
 		{name: "node without tasks", ref: "dev03", cause: "dev03: it has no tasks, because those that run stay where they are", command: "ctl service balance --dry-run",
@@ -308,7 +307,6 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 3)
-				w.RaiseToLevelTwo()
 				for n := range byte(3) {
 					w.Observe(n+1, &modelv1.NodeStatus{State: ready})
 				}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/floating"
@@ -39,10 +40,10 @@ func explainAddress(snap *store.Snapshot, a *modelv1.FloatingAddress, replaced f
 		e.add(rankStopped, address+": no node can announce it", "ctl node ls", floating.Obstacles(a, snap.Nodes()), candidates)
 	case lost != nil:
 		e.add(rankFailing, address+": no ready node holds it, and its last holder "+display.NodeName(lost)+" is not ready",
-			"ctl explain "+e.nodeRef(idOf(lost.GetId())),
+			"ctl explain "+e.nodeRef(id.Of(lost.GetId())),
 			"if that host still runs, its kernel keeps the address for up to 20s, or 60s after its daemon was stopped", takeoverRule, candidates)
 	default:
-		e.add(rankFailing, address+": no ready node holds it", "ctl explain "+e.nodeRef(idOf(ready[0].GetId())),
+		e.add(rankFailing, address+": no ready node holds it", "ctl explain "+e.nodeRef(id.Of(ready[0].GetId())),
 			takeoverRule, candidates)
 	}
 	e.hostPortsAt(a)
@@ -66,8 +67,8 @@ func lostHolder(snap *store.Snapshot, address string) (last *modelv1.Node) {
 func (e *explainer) candidates(a *modelv1.FloatingAddress, replaced floating.Replaced) string {
 	var names []string
 	for _, x := range a.GetCandidates() {
-		name := e.nodeName(idOf(x))
-		switch n := e.snap.Node(idOf(x)); {
+		name := e.nodeName(id.Of(x))
+		switch n := e.snap.Node(id.Of(x)); {
 		case !floatingspec.IsUp(n):
 			name += " (not ready)"
 		case replaced.Has(n):

@@ -19,7 +19,7 @@ import (
 // maxListedPorts limits the ports that a finding names. It counts the others.
 const maxListedPorts = 5
 
-// A hostPortReport explains the host ports and the limited ports of one service at one floating address.
+// A hostPortReport explains the host ports of one service at one floating address.
 type hostPortReport struct {
 	*explainer
 	address  *modelv1.FloatingAddress
@@ -56,28 +56,15 @@ func (r hostPortReport) addAll() {
 	if r.address.GetUnannounced() { // it is like any other address of a node
 		return
 	}
-	refused := r.addLimited()
 	publisher := floating.PublisherOf(r.snap, r.service)
 	for _, revision := range publisher.Revisions {
-		r.addRevision(revision, publisher, refused)
+		r.addRevision(revision, publisher)
 	}
 }
 
-// addLimited adds the limited ports that a holder with an older version refuses, in both modes, and returns them.
-func (r hostPortReport) addLimited() (refused []*modelv1.PublishedPort) {
-	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
-		if ports := r.decision.RefusedAsLimited(holder, r.service); len(ports) > 0 {
-			refused = ports
-			r.report(rankFailing, ports, floatingport.RefusedByOlder(display.NodeName(holder)), "ctl machine upgrade "+r.nodeRef(idOf(holder.GetId())),
-				"the address does not move for this reason; a drain of the holder moves it to another candidate")
-		}
-	}
-	return refused
-}
-
-// addRevision explains the host ports of a revision. It does not say that one of the refused ports is served.
-func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floating.Publisher, refused []*modelv1.PublishedPort) {
-	x, ports := idOf(r.service.GetId()), revision.GetTemplate().GetHostPorts()
+// addRevision explains the host ports of a revision.
+func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floating.Publisher) {
+	x, ports := id.Of(r.service.GetId()), revision.GetTemplate().GetHostPorts()
 	inspect := "ctl service inspect --pretty " + r.service.GetSpec().GetName()
 	switch r.decision.Reach(x, revision) {
 	case floating.HostNetwork:
@@ -89,9 +76,6 @@ func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floati
 		if rest := slices.DeleteFunc(slices.Clone(ports), func(p *modelv1.PublishedPort) bool { return slices.Contains(forwarded, p) }); len(rest) > 0 {
 			r.addContested(rest, publisher, inspect)
 		}
-		forwarded = slices.DeleteFunc(forwarded, func(p *modelv1.PublishedPort) bool {
-			return slices.ContainsFunc(refused, func(o *modelv1.PublishedPort) bool { return portspec.Of(o) == portspec.Of(p) })
-		})
 		if len(forwarded) > 0 {
 			r.addForwarded(forwarded, publisher)
 		}
@@ -102,7 +86,7 @@ func (r hostPortReport) addRevision(revision *modelv1.Revision, publisher floati
 func (r hostPortReport) whyInternal(revision *modelv1.Revision) string {
 	var outside []*modelv1.Node
 	for n := range r.snap.Nodes() {
-		if r.decision.LacksOnlySubnet(n, r.address, idOf(r.service.GetId()), revision) {
+		if r.decision.LacksOnlySubnet(n, r.address, id.Of(r.service.GetId()), revision) {
 			outside = append(outside, n)
 		}
 	}
@@ -133,28 +117,14 @@ func (r hostPortReport) addContested(ports []*modelv1.PublishedPort, publisher f
 // addForwarded adds whether the clients of ports reach a task.
 func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, publisher floating.Publisher) {
 	service := r.service.GetSpec().GetName()
-	belowLevel := r.snap.FeatureLevel() < featurelevel.Sixth
-	if belowLevel {
+	switch {
+	case r.snap.FeatureLevel() < featurelevel.Floor: // the operator must learn before the rise that it opens the port
 		r.note(rankNoted, ports, "not forwarded yet, but will be served at feature level 6", "ctl service inspect --pretty "+service,
 			"to keep the service internal, give the address and the service constraints that have no node in common")
-	}
-	if len(publisher.Running) == 0 {
+	case len(publisher.Running) == 0:
 		r.note(rankDegraded, ports, "refused, because the service has no running task", "ctl explain "+service)
-		return
-	}
-	const needs = "forwarding needs feature level 6, and the current version on the holder and on the node of the task"
-	forwards := r.decision.Accepts(publisher)
-	for _, holder := range floatingspec.Holders(r.snap.Nodes(), r.address.GetAddress()) {
-		if refused := r.decision.Refused(holder, publisher, ports); len(refused) > 0 {
-			r.report(rankFailing, refused, floatingport.Refused(display.NodeName(holder)), "ctl info", needs)
-			return
-		}
-		forwards = forwards && floating.Forwards(r.snap, holder)
-	}
-	if forwards {
+	default:
 		r.note(rankNoted, ports, "served, also through nodes without a task", "ctl service ps "+service)
-	} else if !belowLevel {
-		r.note(rankNoted, ports, "served only by the nodes that run a task", "ctl info", needs)
 	}
 }
 
@@ -162,7 +132,7 @@ func (r hostPortReport) addForwarded(ports []*modelv1.PublishedPort, publisher f
 func (r hostPortReport) rivals(ports []*modelv1.PublishedPort) string {
 	var all []id.ID
 	for _, p := range ports {
-		all = append(all, r.decision.Rivals(idOf(r.service.GetId()), portspec.Of(p))...)
+		all = append(all, r.decision.Rivals(id.Of(r.service.GetId()), portspec.Of(p))...)
 	}
 	names := make([]string, len(all))
 	for i, x := range all {

@@ -14,7 +14,6 @@ func TestATimeZoneThatTheLeaderLacksIsACause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		w.RaiseToLevelTwo()
 		w.Create(swarmtest.Backup(swarmtest.Nightly()))
 		w.StoreTimezone("backup", "Europe/Bonn")
 		const want = "backup: its schedule starts no runs\n  its schedule cannot be read: time zone \"Europe/Bonn\": unknown; want a name such as Europe/Berlin\n" +
@@ -29,7 +28,6 @@ func TestAKilledProcessOfACompletedJobIsACause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		w.RaiseToLevelTwo()
 		w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		w.Create(swarmtest.Backup(nil))
 		w.Settle(swarmtest.Ends(taskstate.Complete, "task: the kernel killed 1 process: out of memory"))

@@ -46,7 +46,7 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	if len(leftOut) == 0 {
 		if len(tasks) == 0 && svc.GetSpec().GetGlobal() != nil {
-			if refusals, all := e.preview.Refusals(idOf(svc.GetId()), svc.GetTarget(), 0); all {
+			if refusals, all := e.preview.Refusals(id.Of(svc.GetId()), svc.GetTarget(), 0); all {
 				e.add(rankStopped, name+": it runs on no node", e.remedy(name, refusals), RefusalLines(refusals)...)
 			}
 		}
@@ -59,7 +59,7 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 
 // nodeRefusals returns the selected ones of the nodes that get no task of the target revision.
 func (e *explainer) nodeRefusals(svc *modelv1.Service, selects func(reconcile.Refusal) bool) []reconcile.Refusal {
-	all, _ := e.preview.Refusals(idOf(svc.GetId()), svc.GetTarget(), 0)
+	all, _ := e.preview.Refusals(id.Of(svc.GetId()), svc.GetTarget(), 0)
 	return slices.DeleteFunc(slices.Clone(all), func(r reconcile.Refusal) bool { return !selects(r) })
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -20,7 +21,7 @@ import (
 // node adds the reasons why a node is down, gets no tasks or has another fault. manager is its state as a
 // manager, nil for a worker.
 func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	name, ref := display.NodeName(n), e.nodeRef(x)
 	e.logSpace(n)
 	e.nodeFaults(n, manager)
@@ -49,7 +50,7 @@ var faultRanks = map[nodefault.Severity]rank{nodefault.Critical: rankStopped, no
 
 // nodeFaults adds the faults of a node, with the evidence that only a manager has.
 func (e *explainer) nodeFaults(n *modelv1.Node, manager *controlv1.ManagerStatus) {
-	x := idOf(n.GetId())
+	x := id.Of(n.GetId())
 	for _, f := range nodefault.Of(nodefault.Input{Node: n, Manager: manager, Ref: e.nodeRef(x), Swarm: display.FaultContext(e.snap)}) {
 		r := faultRanks[f.Severity]
 		if f.Contact || f.Code == nodefault.AwaitsApproval { // the node can do nothing else before these end
@@ -69,14 +70,14 @@ func (e *explainer) nodeFaults(n *modelv1.Node, manager *controlv1.ManagerStatus
 // leavingTasks adds the tasks that must leave a node, and their deadline.
 func (e *explainer) leavingTasks(n *modelv1.Node) {
 	evictions := display.NewEvictions(e.snap)
-	tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(idOf(n.GetId()))), func(t *store.Task) bool { return !evictions.MustLeave(t) })
+	tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(id.Of(n.GetId()))), func(t *store.Task) bool { return !evictions.MustLeave(t) })
 	if len(tasks) == 0 || lookup.IsDown(n) {
 		return
 	}
 	slices.SortFunc(tasks, func(a, b *store.Task) int {
 		return cmp.Compare(display.TaskName(e.snap, a), display.TaskName(e.snap, b))
 	})
-	command, deadline := "ctl node ps "+e.nodeRef(idOf(n.GetId())), "all of them are being stopped"
+	command, deadline := "ctl node ps "+e.nodeRef(id.Of(n.GetId())), "all of them are being stopped"
 	if i, left := slices.IndexFunc(tasks, (*store.Task).HoldsReplica), n.GetLeaveBy()-e.snap.Now().UnixNano(); i >= 0 && left > 0 {
 		service := e.snap.Service(tasks[i].Service).GetSpec().GetName()
 		command, deadline = "ctl explain "+service, "they wait for their successors without a deadline"
@@ -96,7 +97,7 @@ func whoChanged(ref string) string {
 
 // withoutTasks adds why a usable node has no tasks, although others have some.
 func (e *explainer) withoutTasks(n *modelv1.Node) {
-	if len(e.found) > 0 || hasReplica(e.snap.TasksByNode(idOf(n.GetId()))) || !hasReplica(e.snap.Tasks()) {
+	if len(e.found) > 0 || hasReplica(e.snap.TasksByNode(id.Of(n.GetId()))) || !hasReplica(e.snap.Tasks()) {
 		return
 	}
 	e.add(rankNoted, display.NodeName(n)+": it has no tasks, because those that run stay where they are", "ctl service balance --dry-run")

@@ -16,7 +16,7 @@ func TestExplainNamesEachFaultOfANodeFirst(t *testing.T) {
 		t.Run(string(row.Code), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 1)
-			w.RaiseToLevelTwo()
+			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: nodefaulttest.FeatureLevel}}})
 			n, f := nodefaulttest.Example(t, row, w.Snapshot().Now())
 			w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n.GetNode()}})
 			if m := n.GetManager(); m != nil {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/control/lookup"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -20,7 +21,7 @@ func (e *explainer) outdatedFiles(svc *modelv1.Service) {
 		return
 	}
 	name := svc.GetSpec().GetName()
-	for _, f := range lookup.OutdatedFiles(e.snap, e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()) {
+	for _, f := range lookup.OutdatedFiles(e.snap, e.snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()) {
 		text := fmt.Sprintf("%s: it uses an older version of %s", name, f.Object)
 		stored := fmt.Sprintf("the current version was stored %s ago", e.duration(f.Current.GetMeta().GetCreatedAt()))
 		stack := f.Current.GetSpec().GetLabels()[stackLabel]

@@ -80,7 +80,6 @@ func TestExplainSuggestsStopFirstIfTheOldTaskHasTheHostPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		w.RaiseToLevelTwo()
 		if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,7 @@ import (
 
 // publishedPorts returns the ports of a service in both modes.
 func (e *explainer) publishedPorts(svc *modelv1.Service) []*modelv1.PublishedPort {
-	return slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
+	return slices.Concat(svc.GetSpec().GetPorts(), e.snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts())
 }
 
 // keptPorts adds the published ports of a service that processes of hosts have.
@@ -46,11 +46,11 @@ func withoutKeptPorts(faults []string) []string {
 // nodesToCheck returns up to maxCheckedNodes nodes: those of the tasks, and then others on which a process can have a port of the service.
 func nodesToCheck(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task) []id.ID {
 	nodes := nodesWithNetworks(snap, tasks)
-	if len(svc.GetSpec().GetPorts()) == 0 || snap.TeamOfService(idOf(svc.GetId())) == nil {
+	if len(svc.GetSpec().GetPorts()) == 0 || snap.TeamOfService(id.Of(svc.GetId())) == nil {
 		return nodes
 	}
 	for n := range snap.Nodes() {
-		if x := idOf(n.GetId()); len(nodes) < maxCheckedNodes && lookup.IsReady(n) && !slices.Contains(nodes, x) {
+		if x := id.Of(n.GetId()); len(nodes) < maxCheckedNodes && lookup.IsReady(n) && !slices.Contains(nodes, x) {
 			nodes = append(nodes, x)
 		}
 	}

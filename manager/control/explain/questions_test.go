@@ -140,7 +140,6 @@ web.1: dev01 has been preparing its container for about a minute
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 3)
-				w.RaiseToLevelTwo()
 				for n := range byte(3) {
 					w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 				}
@@ -168,7 +167,6 @@ func TestOnlyASlowLeaderIsACause(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 3)
-			w.RaiseToLevelTwo()
 			for n := range byte(3) {
 				w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 			}

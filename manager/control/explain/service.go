@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/calendar"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/phrase"
@@ -30,7 +29,7 @@ import (
 func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
 	run := servicemode.LastRun(svc).GetNumber()
 	counts := func(t *store.Task) bool { return t.Run == run && (t.Desired != taskstate.Remove || svc.GetRemoving()) }
-	for _, all := range display.BySlot(e.snap, idOf(svc.GetId()), counts) {
+	for _, all := range display.BySlot(e.snap, id.Of(svc.GetId()), counts) {
 		s := slot.ViewOf(svc.GetSpec().GetRestart(), all, (*store.Task).InSlot)
 		stopping := all[max(0, slices.IndexFunc(all, func(t *store.Task) bool { return !t.Terminal() }))] // of a removed service
 		tasks = append(tasks, cmp.Or(s.Candidate, s.Incumbent, stopping))
@@ -49,7 +48,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	e.update(svc, tasks)
 	e.blockedUpdate(svc)
-	e.blockedTasks(e.snap.TasksByService(idOf(svc.GetId())))
+	e.blockedTasks(e.snap.TasksByService(id.Of(svc.GetId())))
 	e.job(svc)
 	e.awaitedVolume(svc, tasks)
 	e.unpinnedVolumes(svc)
@@ -63,11 +62,12 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	e.serviceStorage(svc, tasks)
 	e.ownVolumes(svc, tasks)
 	e.leftData(tasks)
+	e.misplacedData(svc, tasks)
 	e.outdatedFiles(svc)
 	e.missingHostname(svc)
 	e.networks(tasks)
 	e.keptPorts(svc, tasks)
-	e.limitedPorts(svc, tasks)
+	e.limitedPorts(svc)
 	e.unheldAddresses(svc)
 	e.unforwardedPorts(svc)
 }
@@ -207,10 +207,10 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if n := policy.GetParallelism(); n > 0 {
 		lines = append(lines, fmt.Sprintf("it replaces at most %d at the same time", n))
 	}
-	if svc.GetUpdate().GetProvenAt() == 0 && len(svc.GetMoves()) == 0 && e.snap.FeatureLevel() >= featurelevel.Fourth {
+	if svc.GetUpdate().GetProvenAt() == 0 && len(svc.GetMoves()) == 0 {
 		lines = append(lines, fmt.Sprintf("it is not complete before a task of the new revision has run for %v", time.Duration(policy.GetMonitor())))
 	}
-	if next := e.preview.NextStep(idOf(svc.GetId())); !next.IsZero() {
+	if next := e.preview.NextStep(id.Of(svc.GetId())); !next.IsZero() {
 		lines = append(lines, "the next step is in "+display.Duration(next.Sub(e.snap.Now())))
 	}
 	return lines
@@ -240,7 +240,7 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 
 // lastFailure returns the newest task of a service that has failed, or was rejected or withdrawn, and for which ok holds, or nil.
 func (e *explainer) lastFailure(svc *modelv1.Service, ok func(*store.Task) bool) (failed *store.Task) {
-	for t := range e.snap.TasksByService(idOf(svc.GetId())) {
+	for t := range e.snap.TasksByService(id.Of(svc.GetId())) {
 		hasFailed := t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected || t.Readiness().GetWithdrawn()
 		if hasFailed && ok(t) && (failed == nil || t.CreatedIndex > failed.CreatedIndex) {
 			failed = t

@@ -3,6 +3,7 @@ package explain
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/nodefault"
 	"github.com/skep-project/skep/internal/sickness"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -25,7 +26,7 @@ func (e *explainer) unresponsive(t *store.Task) reason {
 	switch {
 	case t.Desired > taskstate.Running:
 		next = "its node tries to stop it"
-	case t.Slot == 0, len(t.Volumes) > 0:
+	case t.Slot == 0, len(t.Volumes) > 0, len(reconcile.LocalVolumes(e.snap, t)) > 0:
 		next = "it waits for the repair, because it belongs to this node"
 	case !u.GetProgramEnded() && reconcile.WritesData(e.snap, t):
 		next = "it is not replaced while its program may write data; if you switch the host off, it is replaced without the data of that host"
@@ -40,7 +41,7 @@ func (e *explainer) unresponsiveTasks(n *modelv1.Node) (lines []string) {
 	const maxNamed = 5
 	all := n.GetStatus().GetUnresponsiveTasks()
 	for _, u := range all[:min(len(all), maxNamed)] {
-		if t := e.snap.Task(idOf(u.GetTask())); t != nil {
+		if t := e.snap.Task(id.Of(u.GetTask())); t != nil {
 			lines = append(lines, fmt.Sprintf("%s, with the id %s, since %s", display.TaskName(e.snap, t), t.ID, formatTime(u.GetSince())))
 		}
 	}

@@ -46,7 +46,7 @@ func (e *explainer) besideIncumbent(t *store.Task, r reason) reason {
 		r = e.reason(old)
 		r.last = "a replacement is assigned to " + e.nodeName(t.Node)
 		return r
-	case reconcile.KeptWithoutPin(e.snap, old, e.snap.Now()):
+	case reconcile.KeptWithoutData(e.snap, old, e.snap.Now()):
 		r.last = cmp.Or(r.last, "the old task is on "+e.nodeName(old.Node)+", which is down")
 		return r
 	case r.text == "" || !e.serves(old):

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
@@ -14,15 +15,14 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// newHandoverWorld returns a swarm whose nodes can run any task, at the feature level of handovers.
+// newHandoverWorld returns a swarm whose nodes can run any task.
 func newHandoverWorld(t *testing.T, nodes byte) *world {
 	t.Helper()
 	w := newWorld(t, nodes)
-	w.EnableHandovers()
 	for n := range nodes {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: num(n + 1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
-			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+rune(n)), FeatureLevel: 4, WireguardKey: []byte{n}, Os: "linux", Architecture: "x86_64"},
+			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+rune(n)), FeatureLevel: featurelevel.Floor, WireguardKey: []byte{n}, Os: "linux", Architecture: "x86_64"},
 		}}})
 	}
 	return w

@@ -47,6 +47,7 @@ func (e *explainer) task(t *store.Task) {
 		e.networks([]*store.Task{t})
 		e.keptPorts(e.snap.Service(t.Service), []*store.Task{t})
 		e.leftData([]*store.Task{t})
+		e.misplacedData(e.snap.Service(t.Service), []*store.Task{t})
 		return
 	}
 	next := ""
@@ -169,14 +170,14 @@ func (e *explainer) onlyLoopback(t *store.Task) reason {
 
 // successorStart returns when the slot of a task on a lost node gets its next task.
 func (e *explainer) successorStart(t *store.Task, n *modelv1.Node) string {
-	if v := reconcile.HoldingPin(e.snap, t); v != nil {
-		return fmt.Sprintf("volume %s is pinned to that node, so the managers do not replace the task", v.GetName())
+	if volume := reconcile.HoldingVolume(e.snap, t); volume != "" {
+		return fmt.Sprintf("volume %s is on that node, so the managers do not replace the task", volume)
 	}
-	if reconcile.KeptWithoutPin(e.snap, t, e.snap.Now()) {
+	if reconcile.KeptWithoutData(e.snap, t, e.snap.Now()) {
 		return "the container may still run, so the managers keep the task until there is a better one"
 	}
 	if !e.snap.MayRun(t) { // the service is not exclusive, or the container has surely ended
-		return nodefault.LeaseLeft(n.GetStatus(), clusterspec.Lease(e.snap.Cluster().GetSpec()), e.snap.Now())
+		return nodefault.LeaseLeft(n, clusterspec.Lease(e.snap.Cluster().GetSpec()), e.snap.Now())
 	}
 	return fmt.Sprintf("%s is exclusive: its next task starts when the container there has surely ended, %s at the earliest", shortServiceName(e.snap, t), display.SuccessorDue(e.snap, n))
 }

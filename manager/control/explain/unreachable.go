@@ -36,7 +36,7 @@ func (e *explainer) dataPathFault(n *modelv1.Node, t *store.Task) reason {
 	if e.snap.IsForTeams() {
 		return reason{rank: rankFailing, command: "ctl service ps " + shortServiceName(e.snap, t), evidence: []string{"ask an admin to repair the node"}}
 	}
-	f, _ := nodefault.OfDataPath(nodefault.Input{Node: n, Ref: e.nodeRef(idOf(n.GetId()))})
+	f, _ := nodefault.OfDataPath(nodefault.Input{Node: n, Ref: e.nodeRef(id.Of(n.GetId()))})
 	return reason{rank: rankFailing, command: f.Command, evidence: append([]string{f.Sentence()}, f.Notes()...)}
 }
 
@@ -48,7 +48,7 @@ func (e *explainer) unreachableNodes(tasks []*store.Task) {
 			continue
 		}
 		cutOff := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool {
-			isAffected := t.Node == idOf(n.GetId()) && e.isOnReadyNode(t) && reconcile.NeedsDataPath(e.snap, t)
+			isAffected := t.Node == id.Of(n.GetId()) && e.isOnReadyNode(t) && reconcile.NeedsDataPath(e.snap, t)
 			return !isAffected || e.runsOnReadyNode(t)
 		})
 		if len(cutOff) == 0 {
@@ -117,7 +117,7 @@ func (e *explainer) trafficFrom(n *modelv1.Node, t *store.Task) string {
 			return display.NodeName(n) + " holds the floating address " + address + ", which serves a port of the service"
 		}
 	}
-	for other := range e.snap.TasksByNode(idOf(n.GetId())) {
+	for other := range e.snap.TasksByNode(id.Of(n.GetId())) {
 		if other.HoldsReplica() && e.shareNetwork(t, other) {
 			return fmt.Sprintf("%s runs %s in the same network", display.NodeName(n), display.TaskName(e.snap, other))
 		}
@@ -137,7 +137,7 @@ func (e *explainer) forwardsHostPort(address string, holder *modelv1.Node, t *st
 	if a == nil || len(revision.GetTemplate().GetHostPorts()) == 0 {
 		return false
 	}
-	for own := range e.snap.TasksByNode(idOf(holder.GetId())) {
+	for own := range e.snap.TasksByNode(id.Of(holder.GetId())) {
 		if own.Service == t.Service && e.runsOnReadyNode(own) {
 			return false
 		}
@@ -151,7 +151,7 @@ func (e *explainer) shareNetwork(a, b *store.Task) bool {
 	networksOfB := e.snap.Revision(b.Service, b.Revision).GetTemplate().GetNetworks()
 	for _, m := range e.snap.Revision(a.Service, a.Revision).GetTemplate().GetNetworks() {
 		isSame := func(o *modelv1.NetworkMembership) bool { return bytes.Equal(o.GetNetwork(), m.GetNetwork()) }
-		if slices.ContainsFunc(networksOfB, isSame) && !e.snap.Network(idOf(m.GetNetwork())).GetSpec().GetIsolated() {
+		if slices.ContainsFunc(networksOfB, isSame) && !e.snap.Network(id.Of(m.GetNetwork())).GetSpec().GetIsolated() {
 			return true
 		}
 	}
@@ -164,7 +164,7 @@ func (e *explainer) lostByHolder(address string, holder *modelv1.Node) {
 		if bytes.Equal(n.GetId(), holder.GetId()) || !nodefault.AreSeparated(holder, n) {
 			continue
 		}
-		tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(idOf(n.GetId()))), func(t *store.Task) bool {
+		tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(id.Of(n.GetId()))), func(t *store.Task) bool {
 			isServed := e.isPublishedEverywhere(t) || e.forwardsHostPort(address, holder, t)
 			return !isServed || !e.runsOnReadyNode(t)
 		})

@@ -26,7 +26,7 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 				fmt.Sprintf(`to keep that data, end the pin and run "ctl volume create --opt pin=true --node %s %s"; to leave it, restart the service`, node, volume))...)
 			continue
 		}
-		text := fmt.Sprintf("%s: it has its own volume %s, and does not use the one that is pinned to %s", name, o.Pinned.GetName(), e.nodeName(idOf(o.Pinned.GetNode())))
+		text := fmt.Sprintf("%s: it has its own volume %s, and does not use the one that is pinned to %s", name, o.Pinned.GetName(), e.nodeName(id.Of(o.Pinned.GetNode())))
 		command, evidence := "ctl volume ls", e.places(o.Tasks)
 		if svc.GetSpec().GetReplicated() != nil {
 			command = "ctl service scale " + name + "=0"
@@ -66,30 +66,34 @@ func (e *explainer) awaitedRemoval(t *store.Task, r *reason) bool {
 		if !v.GetRemoving() {
 			continue
 		}
-		node := e.nodeName(idOf(v.GetNode()))
+		node := e.nodeName(id.Of(v.GetNode()))
 		r.evidence = []string{fmt.Sprintf("ctl volume rm %s has not finished; within a minute after %s answers, the task starts: with the data if the node still has it, or else with an empty volume", v.GetName(), node)}
-		if e.snap.Node(idOf(v.GetNode())) == nil {
+		if e.snap.Node(id.Of(v.GetNode())) == nil {
 			r.command, r.evidence = "ctl volume unpin "+v.GetName(), []string{"its node was removed from the swarm"}
 		} else {
-			r.command = "ctl explain " + e.nodeRef(idOf(v.GetNode()))
+			r.command = "ctl explain " + e.nodeRef(id.Of(v.GetNode()))
 		}
 		return true
 	}
 	return false
 }
 
-// volumeRemedy completes the reason of a task if the node of its pinned volume is down, violates a constraint, or has lost the data.
+// volumeRemedy completes the reason of a task if the node of its volume is down, violates a constraint, or has lost the data.
 func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
 	svc, needed := e.snap.Service(t.Service), volumes.NeededBy(e.snap, t)
 	e.splitVolumes(needed, r)
+	if data := reconcile.DataWithoutPin(e.snap, t.Service, t.Revision, t.Slot); len(needed) == 0 && !data.Node.IsZero() {
+		r.evidence = append(r.evidence, fmt.Sprintf("the replica waits for the node with its data; if volume %s is only a cache, add the volume option pin=false", data.Volume),
+			"if the node is lost for good, start without that data: ctl node rm --force "+e.nodeRef(data.Node))
+	}
 	for _, v := range needed {
-		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
+		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == id.Of(v.GetNode()) })
 		if i < 0 {
 			continue
 		}
 		if n, command := volumes.Rejoined(e.snap, v); n != nil {
 			r.command = command
-			r.evidence = append(r.evidence, fmt.Sprintf("the ready node %s has the same host name and has volume %s: the host has probably joined again", idOf(n.GetId()).Short(), v.GetName()))
+			r.evidence = append(r.evidence, fmt.Sprintf("the ready node %s has the same host name and has volume %s: the host has probably joined again", id.Of(n.GetId()).Short(), v.GetName()))
 			return
 		}
 		node := e.snap.Node(refusals[i].Node)
@@ -112,6 +116,10 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 				nodefault.OnHostNote,
 			}
 			r.evidence = slices.Insert(r.evidence, 2, e.restoreHint(v.GetName())...)
+			return
+		}
+		if refusals[i].Cause == schedule.OtherVolume && v.GetOlder() {
+			e.olderData(v, r)
 			return
 		}
 	}

@@ -26,7 +26,7 @@ func (e *explainer) unpinnedVolumes(svc *modelv1.Service) {
 	for _, name := range volumes.AwaitingPin(e.snap, svc) {
 		keep, choose := "", phrase.PinCommand(name)
 		if e.snap.VolumeByName(name) != nil {
-			keep, choose = "if it has the right data: "+phrase.ConfirmPinCommand(name), volumes.UseCommand(e.snap, "NODE", name)
+			keep, choose = "if it has the right data: "+phrase.ConfirmPinCommand(name), volumes.UseCommand("NODE", name)
 		}
 		steps := []string{keep, `to choose a copy that "ctl volume ls" lists, scale its services to 0, then: ` + choose}
 		e.add(rankStopped, fmt.Sprintf("%s: volume %s was unpinned, and could be empty", svc.GetSpec().GetName(), name),

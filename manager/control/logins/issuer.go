@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/oidc"
 	"github.com/skep-project/skep/internal/rpc"
@@ -46,7 +45,7 @@ func issuersByName(snap *store.Snapshot) []*modelv1.Issuer {
 
 func newView(snap *store.Snapshot, i *modelv1.Issuer) *controlv1.IssuerView {
 	v := &controlv1.IssuerView{
-		Issuer: i, Rules: uint32(len(i.GetRules())), Audience: login.Audience(i.GetSpec(), idOf(snap.Cluster().GetId())), KeysGiven: len(i.GetSpec().GetKeys()) > 0,
+		Issuer: i, Rules: uint32(len(i.GetRules())), Audience: login.Audience(i.GetSpec(), id.Of(snap.Cluster().GetId())), KeysGiven: len(i.GetSpec().GetKeys()) > 0,
 	}
 	for u := range snap.Logins() {
 		if bytes.Equal(u.GetLogin().GetIssuer(), i.GetId()) {
@@ -121,9 +120,7 @@ func (s *Server) firstKeys(ctx context.Context, spec *modelv1.IssuerSpec) (*mode
 func checkNewIssuer(snap *store.Snapshot, spec *modelv1.IssuerSpec) error {
 	_, nameTaken := snap.Holder(store.ClaimIssuerName, spec.GetName())
 	twin, hasTwin := snap.Holder(store.ClaimIssuerClient, store.IssuerClientKey(spec))
-	switch has := snap.FeatureLevel(); {
-	case has < featurelevel.Fourth: // an older manager would renew a login for ever
-		return request.RefuseLevel("issuers need", featurelevel.Fourth, has)
+	switch {
 	case nameTaken:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "issuer %s already exists", spec.GetName()), "change it with: ctl issuer update "+spec.GetName())
 	case hasTwin:
@@ -146,7 +143,7 @@ func (s *Server) CreateIssuer(ctx context.Context, msg *controlv1.CreateIssuerRe
 			return x, err
 		}
 		i.Fetched, err = s.firstKeys(ctx, i.GetSpec())
-		return idOf(i.GetId()), err
+		return id.Of(i.GetId()), err
 	}
 	a, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		if err := checkNewIssuer(tx.Snapshot, i.GetSpec()); err != nil {
@@ -181,7 +178,7 @@ func (s *Server) UpdateIssuer(ctx context.Context, msg *controlv1.UpdateIssuerRe
 		if fetched = i.GetFetched(); fetched == nil || len(spec.GetKeys()) > 0 || !slices.EqualFunc(old.GetTrust(), spec.GetTrust(), bytes.Equal) {
 			fetched, err = s.firstKeys(ctx, spec)
 		}
-		return idOf(i.GetId()), err
+		return id.Of(i.GetId()), err
 	}
 	_, err := s.editIssuer(ctx, msg, prepare, func(_ *store.Tx, i *modelv1.Issuer) error {
 		if have := i.GetMeta().GetVersion(); have != msg.GetVersion() {
@@ -212,7 +209,7 @@ func (s *Server) editIssuer(ctx context.Context, msg request.Message, prepare fu
 func issuerID(ref string) func(*store.Snapshot) (id.ID, error) {
 	return func(snap *store.Snapshot) (id.ID, error) {
 		i, err := findIssuer(snap, ref)
-		return idOf(i.GetId()), err
+		return id.Of(i.GetId()), err
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/oidc"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/login"
@@ -91,7 +92,7 @@ func (s *Server) RefreshIssuerKeys(ctx context.Context, audited func(context.Con
 // storeKeys stores the result of a fetch for the issuer was, unless its settings or its keys have changed since.
 func (s *Server) storeKeys(ctx context.Context, was *modelv1.Issuer, next *modelv1.FetchedKeys) error {
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		i := tx.Issuer(idOf(was.GetId()))
+		i := tx.Issuer(id.Of(was.GetId()))
 		if !proto.Equal(i.GetSpec(), was.GetSpec()) || i.GetFetched().GetAt() != was.GetFetched().GetAt() || proto.Equal(i.GetFetched(), next) {
 			return nil
 		}
@@ -143,10 +144,10 @@ func (s *Server) beginFetch(i *modelv1.Issuer) (f keyFetch, begun bool) {
 			delete(s.fetches, x)
 		}
 	}
-	f, recent := s.fetches[idOf(i.GetId())]
+	f, recent := s.fetches[id.Of(i.GetId())]
 	if !recent {
 		f = keyFetch{began: time.Now(), err: errFetching}
-		s.fetches[idOf(i.GetId())] = f
+		s.fetches[id.Of(i.GetId())] = f
 	}
 	return f, !recent
 }
@@ -154,5 +155,5 @@ func (s *Server) beginFetch(i *modelv1.Issuer) (f keyFetch, begun bool) {
 func (s *Server) endFetch(i *modelv1.Issuer, f keyFetch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fetches[idOf(i.GetId())] = f
+	s.fetches[id.Of(i.GetId())] = f
 }

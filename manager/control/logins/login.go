@@ -76,7 +76,7 @@ func (s *Server) Login(ctx context.Context, msg *controlv1.LoginRequest) (*contr
 	}
 	// The id makes a retry find its user, also under another leader.
 	sum := sha256.Sum256(slices.Concat(who.Digest[:], key.SHA256[:]))
-	x := idOf(sum[:id.Size])
+	x := id.Of(sum[:id.Size])
 	ctx = rpc.WithCaller(ctx, rpc.Caller{ // for the audit trail
 		Kind: rpc.User, User: ca.LoginName(who.Label(), x), UserIdentity: ca.UserIdentity{User: x}, Address: caller.Address, ForwardedBy: caller.ForwardedBy, Method: caller.Method,
 	})
@@ -122,7 +122,7 @@ func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (*verif
 	}
 	for fetched := false; ; fetched = true {
 		snap := s.cfg.DB.Snapshot()
-		cluster := idOf(snap.Cluster().GetId())
+		cluster := id.Of(snap.Cluster().GetId())
 		i, err := token.FindIssuer(snap.Issuers(), cluster, key)
 		if err != nil {
 			return nil, refuseToken(err, showClaimsHint)
@@ -137,7 +137,7 @@ func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (*verif
 		}
 		switch {
 		case err == nil:
-			return &verifiedToken{who, idOf(i.GetId()), distrusted}, nil
+			return &verifiedToken{who, id.Of(i.GetId()), distrusted}, nil
 		case distrusted != nil || !errors.Is(err, login.ErrUnknownKey):
 			return nil, refuseToken(err, showClaimsHint)
 		case i.GetFetched() == nil:
@@ -205,7 +205,7 @@ func markToken(tx *store.Tx, i *modelv1.Issuer, l *modelv1.Login, who *login.Ide
 	if i.GetSpec().GetReusable() {
 		return nil
 	}
-	mark, rule := store.UsedTokenKey(who.ValidUntil, who.Digest), idOf(l.GetRules()[0])
+	mark, rule := store.UsedTokenKey(who.ValidUntil, who.Digest), id.Of(l.GetRules()[0])
 	if _, used := tx.Holder(store.ClaimUsedToken, mark); used {
 		return errUsed()
 	}
@@ -244,7 +244,7 @@ func checkLoginLimits(snap *store.Snapshot, i *modelv1.Issuer, l *modelv1.Login)
 	case !ofJob && ofSubject >= maxLoginsPerPerson:
 		return refuse("this person", ofSubject)
 	case ofJob && slices.Min(ofRule) >= maxLoginsPerRuleOfJob: // a rule that it shares with a busy job does not stop it
-		return refuse(fmt.Sprintf("rule %s of issuer %s", idOf(l.GetRules()[0]), i.GetSpec().GetName()), ofRule[0])
+		return refuse(fmt.Sprintf("rule %s of issuer %s", id.Of(l.GetRules()[0]), i.GetSpec().GetName()), ofRule[0])
 	}
 	return nil
 }

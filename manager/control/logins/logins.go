@@ -118,16 +118,10 @@ func releaseMarks(tx *store.Tx, now time.Time) (n int, err error) {
 		if c.GetKey() >= firstValid || n == store.MaxEndedLogins {
 			break
 		}
-		if err := tx.Release(store.ClaimUsedToken, c.GetKey(), idOf(c.GetOwner())); err != nil {
+		if err := tx.Release(store.ClaimUsedToken, c.GetKey(), id.Of(c.GetOwner())); err != nil {
 			return 0, err
 		}
 		n++
 	}
 	return n, nil
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -46,7 +45,7 @@ type namedListener struct{ *bufconn.Listener }
 
 func (namedListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 9), Port: 443} }
 
-func inWorld(t *testing.T, level uint32, test func(w *world)) {
+func inWorld(t *testing.T, test func(w *world)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +54,6 @@ func inWorld(t *testing.T, level uint32, test func(w *world)) {
 		defer stop()
 		w := &world{World: swarmtest.New(t), provider: provider}
 		w.Init(1, [][]byte{[]byte("root")}, false)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
 		w.server = New(Config{
 			DB: w.DB, Managers: func(*store.Snapshot) *cav1.ManagerList { return nil }, RecordCertificate: recordCertificate,
 			SignCertificate: func(_ context.Context, user id.ID, _ ca.PublicKey, _ []byte) (*controlv1.IssuedUser, error) {
@@ -90,7 +88,7 @@ func (w *world) tryAllow(subject string, grants ...*modelv1.Grant) (id.ID, error
 		rule.Role = modelv1.UserRole_USER_ROLE_TEAM_VIEWER
 	}
 	resp, err := w.server.AddLoginRule(w.Ctx(), &controlv1.AddLoginRuleRequest{RequestId: swarmtest.NewRequestID(), Ref: "ci", Rule: rule})
-	return idOf(resp.GetId()), err
+	return id.Of(resp.GetId()), err
 }
 
 // allow creates the issuer with a rule for each subject.
@@ -134,12 +132,8 @@ func (w *world) refreshAfter(d time.Duration) *modelv1.FetchedKeys {
 
 var down = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
 
-func TestIssuersNeedFeatureLevelFour(t *testing.T) {
-	inWorld(t, featurelevel.Third, func(w *world) { w.want(w.create(w.spec()), "issuers need feature level 4") })
-}
-
 func TestAnIssuerAndItsRulesAreUnique(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec())
 		w.want(w.create(w.spec()), "issuer ci already exists")
 		people := w.spec()
@@ -160,7 +154,7 @@ func TestAnIssuerAndItsRulesAreUnique(t *testing.T) {
 }
 
 func TestFetchedKeysAreRefreshedAndExpire(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "job")
 		if w.refreshAfter(refreshInterval - time.Second); w.provider.Fetches() != 1 {
 			t.Errorf("%d fetches within an hour, want 1", w.provider.Fetches())
@@ -193,7 +187,7 @@ func TestFetchedKeysAreRefreshedAndExpire(t *testing.T) {
 }
 
 func TestUnknownKeysCauseOneFetchAMinuteForWhichOneCallWaits(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "job")
 		w.provider.ReplaceKey()
 		w.want(w.login("job"), "")
@@ -219,7 +213,7 @@ func TestUnknownKeysCauseOneFetchAMinuteForWhichOneCallWaits(t *testing.T) {
 }
 
 func TestGivenKeysAreNeverFetched(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		spec := w.spec()
 		spec.Keys, spec.Reusable = w.provider.Keys(), true
 		w.allow(spec, "job")
@@ -248,7 +242,7 @@ func (w *world) copyLogins(of *modelv1.User, n int) {
 }
 
 func TestOneRuleCannotUseUpTheLogins(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "busy", "quiet")
 		w.want(w.login("busy"), "")
 		busy := slices.Collect(w.Snapshot().Logins())[0]
@@ -278,7 +272,7 @@ func (w *world) allowGroups(groups ...string) {
 func TestABusySubjectLocksOutNoOther(t *testing.T) {
 	for client, limit := range map[string]int{"skep": maxLoginsPerPerson, "": maxLoginsPerRuleOfJob} {
 		t.Run("client "+client, func(t *testing.T) {
-			inWorld(t, featurelevel.Fourth, func(w *world) {
+			inWorld(t, func(w *world) {
 				spec := w.spec()
 				spec.ClientId, spec.Device = client, client != ""
 				w.allow(spec)
@@ -299,7 +293,7 @@ func TestABusySubjectLocksOutNoOther(t *testing.T) {
 }
 
 func TestOneSubjectCannotFloodTheAuditTrail(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "busy", "quiet")
 		for range subjectBurst {
 			w.want(w.login("busy"), "")
@@ -312,7 +306,7 @@ func TestOneSubjectCannotFloodTheAuditTrail(t *testing.T) {
 }
 
 func TestAnIssuerCanWithdrawItsLastKey(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "job")
 		w.provider.Override(http.HandlerFunc(func(answer http.ResponseWriter, _ *http.Request) {
 			_, _ = fmt.Fprintf(answer, `{"issuer":%q,"jwks_uri":%[1]q,"keys":[]}`, w.provider.URL)
@@ -323,7 +317,7 @@ func TestAnIssuerCanWithdrawItsLastKey(t *testing.T) {
 }
 
 func TestTwentyThousandLoginsAreTheLimitAndLeaveNoRecord(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "many", "late")
 		w.want(w.login("many"), "")
 		w.copyLogins(slices.Collect(w.Snapshot().Logins())[0], maxLogins-1)
@@ -337,7 +331,7 @@ func TestTwentyThousandLoginsAreTheLimitAndLeaveNoRecord(t *testing.T) {
 }
 
 func TestAMarkLastsAsLongAsItsToken(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		spec := w.spec()
 		spec.Ttl = int64(time.Minute)
 		w.allow(spec, "job")
@@ -355,7 +349,7 @@ func TestAMarkLastsAsLongAsItsToken(t *testing.T) {
 }
 
 func TestOneAddressCannotUseUpTheRate(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "job")
 		for range 10 * addressRate {
 			w.want(w.send("flood", "x"), "no JSON Web Token")
@@ -368,7 +362,7 @@ func TestOneAddressCannotUseUpTheRate(t *testing.T) {
 }
 
 func TestEachNameOfAPersonEndsTheirLogins(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "opaque", "other")
 		w.want(w.login("other"), "")
 		for _, claim := range []string{"email", "preferred_username", "upn", "oid"} {
@@ -380,19 +374,13 @@ func TestEachNameOfAPersonEndsTheirLogins(t *testing.T) {
 	})
 }
 
-func TestTheRulesOfSuppliersNeedLevelFiveAndDifferInTheirSecrets(t *testing.T) {
+func TestTheRulesOfSuppliersDifferInTheirSecrets(t *testing.T) {
 	allow := func(w *world, secrets ...string) error {
 		rule := &modelv1.LoginRule{Claims: map[string]string{"sub": "renew"}, Role: modelv1.UserRole_USER_ROLE_SUPPLIER, Secrets: secrets}
 		_, err := w.server.AddLoginRule(w.Ctx(), &controlv1.AddLoginRuleRequest{RequestId: swarmtest.NewRequestID(), Ref: "ci", Rule: rule})
 		return err
 	}
-	t.Run("level 4", func(t *testing.T) {
-		inWorld(t, 4, func(w *world) {
-			w.allow(w.spec())
-			w.want(allow(w, "a"), "the role supplier needs feature level 5")
-		})
-	})
-	inWorld(t, 5, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec())
 		w.want(allow(w), "0 secrets")
 		for _, secrets := range [][]string{{"c"}, {"a", "b"}, {"b", "a"}} {

@@ -51,7 +51,7 @@ func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRe
 	}
 	resp := &controlv1.AddLoginRuleResponse{Id: stored.GetId()}
 	if risk := teams.RuleRisk(s.cfg.DB.Snapshot(), i.GetSpec(), stored); risk != "" {
-		resp.Warnings = []string{"rule " + idOf(stored.GetId()).Short() + ": " + risk + "; a rule with --team does not"}
+		resp.Warnings = []string{"rule " + id.Of(stored.GetId()).Short() + ": " + risk + "; a rule with --team does not"}
 	}
 	for _, other := range i.GetRules() {
 		if other != stored && maps.Equal(other.GetClaims(), rule.GetClaims()) {
@@ -76,7 +76,7 @@ func equalRule(i *modelv1.Issuer, r *modelv1.LoginRule) *modelv1.LoginRule {
 func (s *Server) RemoveLoginRule(ctx context.Context, msg *controlv1.RemoveLoginRuleRequest) (*controlv1.RemoveLoginRuleResponse, error) {
 	_, err := s.editIssuer(ctx, msg, issuerID(msg.GetRef()), func(_ *store.Tx, i *modelv1.Issuer) error {
 		at := slices.IndexFunc(i.GetRules(), func(r *modelv1.LoginRule) bool {
-			x := idOf(r.GetId())
+			x := id.Of(r.GetId())
 			return msg.GetRule() == x.String() || msg.GetRule() == x.Short()
 		})
 		if name := i.GetSpec().GetName(); at < 0 {

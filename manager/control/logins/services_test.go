@@ -8,7 +8,6 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/serviceca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -19,7 +18,7 @@ import (
 )
 
 func TestAnImmediateRotationEndsTheLoginsOfServicesAndRefusesTheFormerKey(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.want(servicekeys.Ensure(w.Ctx(), w.DB), "")
 		c := w.Snapshot().Cluster()
 		who := serviceca.Subject{Names: serviceca.NamesOf(c, "web", nil, nil), Task: id.New()}
@@ -42,7 +41,7 @@ func TestAnImmediateRotationEndsTheLoginsOfServicesAndRefusesTheFormerKey(t *tes
 }
 
 func TestTheIssuerOfTheServicesStoresNoCopyOfTheirKeys(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.want(servicekeys.Ensure(w.Ctx(), w.DB), "")
 		c := w.Snapshot().Cluster()
 		keys, err := serviceca.KeySet(serviceca.Bundle(c), serviceca.ForOpenID, time.Now())
@@ -59,7 +58,7 @@ func TestTheIssuerOfTheServicesStoresNoCopyOfTheirKeys(t *testing.T) {
 }
 
 func TestTheTokensOfServicesCannotTakeTheURLOfAnIssuer(t *testing.T) {
-	inWorld(t, featurelevel.Fourth, func(w *world) {
+	inWorld(t, func(w *world) {
 		w.allow(w.spec(), "job")
 		next := &modelv1.Cluster{Spec: &modelv1.ClusterSpec{ServiceCerts: &modelv1.ServiceCertSettings{TokenIssuer: w.provider.URL}}}
 		w.want(CheckOwnIssuer(w.Snapshot(), next), "is the URL of issuer")

@@ -62,15 +62,15 @@ func describe(snap *store.Snapshot, object any) string {
 	case *modelv1.Node:
 		return describeNode(o)
 	case *modelv1.Service:
-		return idWith(idOf(o.GetId()), o.GetSpec().GetName(), removalText(o.GetRemoving()))
+		return idWith(id.Of(o.GetId()), o.GetSpec().GetName(), removalText(o.GetRemoving()))
 	case *modelv1.Network:
-		return idWith(idOf(o.GetId()), o.GetSpec().GetName(), removalText(o.GetRemoving()))
+		return idWith(id.Of(o.GetId()), o.GetSpec().GetName(), removalText(o.GetRemoving()))
 	case *modelv1.File:
-		return idWith(idOf(o.GetId()), o.GetSpec().GetName(), fmt.Sprintf("version %d", max(o.GetNumber(), 1)), removalText(o.GetRemoving()))
+		return idWith(id.Of(o.GetId()), o.GetSpec().GetName(), fmt.Sprintf("version %d", max(o.GetNumber(), 1)), removalText(o.GetRemoving()))
 	case *modelv1.JoinToken:
-		return idWith(idOf(o.GetId()), enumWords(o.GetRole(), "ROLE_"), rpc.OneLine(o.GetDescription(), 40), enumWords(o.GetEnd(), "TOKEN_END_"))
+		return idWith(id.Of(o.GetId()), enumWords(o.GetRole(), "ROLE_"), rpc.OneLine(o.GetDescription(), 40), enumWords(o.GetEnd(), "TOKEN_END_"))
 	case *modelv1.User:
-		return idWith(idOf(o.GetId()), o.GetName())
+		return idWith(id.Of(o.GetId()), o.GetName())
 	case *store.Task:
 		return idWith(o.ID, display.TaskName(snap, o), taskstate.Name(o.Observed))
 	}
@@ -83,5 +83,5 @@ func describeNode(n *modelv1.Node) string {
 	if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
 		state = "waiting for approval"
 	}
-	return idWith(idOf(n.GetId()), display.NodeName(n), enumWords(n.GetRole(), "ROLE_"), state)
+	return idWith(id.Of(n.GetId()), display.NodeName(n), enumWords(n.GetRole(), "ROLE_"), state)
 }

@@ -111,7 +111,7 @@ func LiveNodesNamed(snap *store.Snapshot, name string) []*modelv1.Node {
 func matchNodes(snap *store.Snapshot, ref string) *Matches[*modelv1.Node] {
 	f := &Matches[*modelv1.Node]{}
 	for n := range snap.Nodes() {
-		f.Add(n, idOf(n.GetId()), ref, n.GetSpec().GetName(), n.GetDescription().GetHostname())
+		f.Add(n, id.Of(n.GetId()), ref, n.GetSpec().GetName(), n.GetDescription().GetHostname())
 	}
 	return f
 }
@@ -139,7 +139,7 @@ func Service(snap *store.Snapshot, ref string) (*modelv1.Service, error) {
 	}
 	var f Matches[*modelv1.Service]
 	for svc := range snap.Services() {
-		f.Add(svc, idOf(svc.GetId()), ref)
+		f.Add(svc, id.Of(svc.GetId()), ref)
 	}
 	return f.Single(snap, "service", ref)
 }
@@ -147,10 +147,4 @@ func Service(snap *store.Snapshot, ref string) (*modelv1.Service, error) {
 // IsReady reports whether the managers have contact with a node. n may be nil.
 func IsReady(n *modelv1.Node) bool {
 	return n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

@@ -3,7 +3,6 @@ package lookup
 import (
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/internal/servicemode"
@@ -40,7 +39,7 @@ func TaskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 			out = append(out, t.Revision)
 		}
 	}
-	if updating && snap.FeatureLevel() >= featurelevel.Fourth {
+	if updating {
 		out = append(out, slotRevisions(snap, x)...)
 	}
 	slices.Sort(out)

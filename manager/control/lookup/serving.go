@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rollout"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -15,7 +16,7 @@ func ServingTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 	var running []*store.Task
 	svc := snap.ServiceByName(ref)
 	if svc != nil {
-		for t := range snap.TasksByService(idOf(svc.GetId())) {
+		for t := range snap.TasksByService(id.Of(svc.GetId())) {
 			if HasContainer(t) {
 				running = append(running, t)
 			}

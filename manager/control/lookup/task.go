@@ -84,7 +84,7 @@ func TasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
 	name, place, _ := strings.Cut(ref, ".")
 	if svc := snap.ServiceByName(name); svc != nil {
 		dot := max(0, strings.LastIndexByte(place, '.')) // the name of a node can contain dots, too
-		for t := range snap.TasksByService(idOf(svc.GetId())) {
+		for t := range snap.TasksByService(id.Of(svc.GetId())) {
 			if place == "" || isPlace(snap, t, place) ||
 				dot > 0 && isPlace(snap, t, place[:dot]) && strings.HasPrefix(t.ID.String(), place[dot+1:]) {
 				found = append(found, t)

@@ -77,7 +77,7 @@ func (s *Server) Certificates(ctx context.Context, snap *store.Snapshot, tasks [
 func (c Certificates) add(snap *store.Snapshot, node id.ID, answer *workloadv1.ListCertificatesResponse) {
 	c.answered[node] = true
 	for _, x := range answer.GetCertificates() {
-		if t := snap.Task(idOf(x.GetTask())); t != nil && t.Node == node {
+		if t := snap.Task(id.Of(x.GetTask())); t != nil && t.Node == node {
 			c.byTask[t.ID] = &modelv1.TaskCertificate{
 				Task: x.GetTask(), State: x.GetState(), NotAfter: x.GetNotAfter(), Serial: rpc.OneLine(x.GetSerial(), maxSerial), Fault: rpc.OneLine(x.GetFault(), maxCertificateFault),
 			}
@@ -117,7 +117,7 @@ func (s *Server) ListServiceCertificates(ctx context.Context, msg *controlv1.Lis
 	slices.SortFunc(services, func(a, b *modelv1.Service) int { return cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()) })
 	var tasks []*store.Task
 	for _, svc := range services {
-		own := slices.DeleteFunc(slices.Collect(snap.TasksByService(idOf(svc.GetId()))), func(t *store.Task) bool { return !wantsCertificate(snap, t) })
+		own := slices.DeleteFunc(slices.Collect(snap.TasksByService(id.Of(svc.GetId()))), func(t *store.Task) bool { return !wantsCertificate(snap, t) })
 		slices.SortStableFunc(own, func(a, b *store.Task) int { return cmp.Compare(a.Slot, b.Slot) })
 		tasks = append(tasks, own...)
 	}

@@ -15,7 +15,7 @@ const (
 	maxDiskObjects = 8
 )
 
-// Disk asks a node what fills its disk. It returns nil if the node does not answer, for example because it runs an older version.
+// Disk asks a node what fills its disk. It returns nil if the node does not answer.
 func (s *Server) Disk(ctx context.Context, node id.ID) *dispatchv1.MeasureDiskResponse {
 	ctx, stop := context.WithTimeout(ctx, diskTimeout)
 	defer stop()

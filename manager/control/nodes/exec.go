@@ -10,12 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -50,7 +47,7 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 
 func checkExec(start *controlv1.ExecStart) error {
 	var fs faults.List
-	if start.GetTaskCommand() { // an older agent would run another command, which the audit trail does not name
+	if start.GetTaskCommand() {
 		fs.Check(len(start.GetCommand()) == 0 && !start.GetDetach(), "the command of a job cannot be replaced or detached")
 	} else {
 		fs.Check(len(start.GetCommand()) > 0 && start.GetCommand()[0] != "", "the command is missing")
@@ -61,11 +58,8 @@ func checkExec(start *controlv1.ExecStart) error {
 	return fs.Err("exec")
 }
 
-// checkUse returns an error if users cannot look into the containers of this cluster.
-func (s *Server) checkUse(snap *store.Snapshot) error {
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel("exec, cp, top and stats need", featurelevel.Second, has)
-	}
+// checkUse returns an error if this manager cannot look into containers.
+func (s *Server) checkUse() error {
 	if s.cfg.OpenNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
@@ -76,7 +70,7 @@ func (s *Server) checkUse(snap *store.Snapshot) error {
 // replaces *ref, which names the task in req, with the task's id.
 func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref *string, use string) (Stream, error) {
 	snap := s.snapshot()
-	if err := s.checkUse(snap); err != nil {
+	if err := s.checkUse(); err != nil {
 		return nil, err
 	}
 	t, err := lookup.RunningTask(snap, *ref)
@@ -84,7 +78,7 @@ func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req p
 		return nil, err
 	}
 	*ref = t.ID.String()
-	err = s.cfg.RecordUse.Record(ctx, snap,
+	err = s.cfg.RecordUse.Record(ctx,
 		&logv1.AuditObject{Kind: "task", Id: t.ID.Bytes(), Name: display.TaskName(snap, t), Became: use},
 		&logv1.AuditObject{Kind: "node", Id: t.Node.Bytes(), Name: display.NodeNameOf(snap, t.Node)})
 	if err != nil {

@@ -87,7 +87,6 @@ func (w *world) exec(start *controlv1.ExecStart, more ...*controlv1.ExecRequest)
 func TestExecConnectsTheClientWithTheNodeOfTheTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	service := w.PutService(web())
 	w.Task(21, service, 1, 2, taskstate.Running)
 	node := &catNode{received: make(chan *controlv1.ExecRequest, 10)}
@@ -131,9 +130,6 @@ func TestExecRefusesInvalidRequests(t *testing.T) {
 		return nil, errors.New("must not be called")
 	}
 	ls := &controlv1.ExecStart{Ref: "web.1", Command: []string{"ls"}}
-	_, err := w.exec(proto.CloneOf(ls))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 2", "feature-level")
-	w.RaiseToLevelTwo()
 	for _, change := range []func(*controlv1.ExecStart){
 		func(s *controlv1.ExecStart) { s.Ref = "" },
 		func(s *controlv1.ExecStart) { s.Command = nil },

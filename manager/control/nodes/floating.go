@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/floatingspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/floating"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -37,7 +38,7 @@ func (s *Server) ReplacedHolders(ctx context.Context, snap *store.Snapshot) floa
 			defer mu.Unlock()
 			for i, n := range holders {
 				if !answered[i] && slices.Contains(answered, true) {
-					replaced[idOf(n.GetId())] = true
+					replaced[id.Of(n.GetId())] = true
 				}
 			}
 		})
@@ -55,7 +56,7 @@ func (s *Server) ping(ctx context.Context, holders []*modelv1.Node) []bool {
 	for i, n := range holders {
 		calls.Go(func() {
 			req, resp := &workloadv1.ListCertificatesRequest{}, &workloadv1.ListCertificatesResponse{}
-			answered[i] = s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES, req, resp) == nil
+			answered[i] = s.cfg.CallNode(ctx, id.Of(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES, req, resp) == nil
 		})
 	}
 	calls.Wait()

@@ -7,9 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -50,10 +48,6 @@ func (s *Server) resolveForward(first *controlv1.ForwardRequest) (*controlv1.For
 	t, err := lookup.ServingTask(snap, first.GetStart().GetRef())
 	if err != nil {
 		return nil, err
-	}
-	if featurelevel.HasOlderAgent(snap.Node(t.Node), featurelevel.Fifth) {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s: node %s runs an older version, which cannot forward ports",
-			display.TaskName(snap, t), display.NodeNameOf(snap, t.Node)), "upgrade the node, or name a task on another one")
 	}
 	return &controlv1.ForwardStart{Ref: t.ID.String(), Port: port}, nil
 }

@@ -8,14 +8,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 type forwardClient struct {
@@ -36,16 +34,11 @@ func (w *world) forward(ref string, port uint32) error {
 func TestAForwardIsRecordedAndGoesToTheLowestSlotThatServes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	service := w.PutService(web())
 	w.Task(21, service, 1, 2, taskstate.Failed)
 	w.Task(22, service, 2, 2, taskstate.Starting)
 	w.Task(23, service, 4, 3, taskstate.Running)
 	w.Task(24, service, 3, 2, taskstate.Running)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
-		Node: num(3).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
-		Description: &modelv1.NodeDescription{Hostname: "old", Version: "0.2.0", FeatureLevel: featurelevel.Fourth},
-	}}})
 	var used *logv1.AuditObject
 	w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, e *logv1.AuditEvent) error { used = e.GetObjects()[0]; return nil }
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
@@ -60,7 +53,6 @@ func TestAForwardIsRecordedAndGoesToTheLowestSlotThatServes(t *testing.T) {
 		{"web.2", 81, "web.2 asked to connect to port 81"},
 		{"web", 0, "<nil>"},
 		{"web.1", 0, "is not running"},
-		{"web.4", 0, "node old runs an older version"},
 		{"db", 0, "not found"},
 		{"", 80, "a task must be named"},
 		{"web", 65616, "want 1 to 65535"},

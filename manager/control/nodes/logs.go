@@ -57,7 +57,7 @@ func (s *Server) ReadServiceLogs(msg *controlv1.ReadServiceLogsRequest, stream g
 		merged: make(chan struct{}), nodes: map[id.ID]*nodeLogs{}, sent: map[id.ID]bool{}, after: map[id.ID]int64{},
 	}
 	for _, p := range msg.GetPositions() {
-		if t := snap.Task(idOf(p.GetTask())); t != nil && tasks.has(t) { // others would only use memory while the caller follows
+		if t := snap.Task(id.Of(p.GetTask())); t != nil && tasks.has(t) { // others would only use memory while the caller follows
 			out.after[t.ID] = p.GetAfter()
 		}
 	}
@@ -181,7 +181,7 @@ func (s *logStream) sendLines(lines []*localv1.LogLine) error {
 	defer s.mu.Unlock()
 	resp := &controlv1.ReadServiceLogsResponse{Lines: lines}
 	for _, l := range lines {
-		task := idOf(l.GetTask())
+		task := id.Of(l.GetTask())
 		s.after[task] = max(s.after[task], l.GetTime(), 1)
 		if !s.sent[task] {
 			s.sent[task] = true
@@ -317,7 +317,7 @@ func (n *nodeLogs) request() *localv1.ReadLogsRequest {
 // lines in the name of any task.
 func (n *nodeLogs) filter(ctx context.Context, lines []*localv1.LogLine) []*localv1.LogLine {
 	return slices.DeleteFunc(lines, func(l *localv1.LogLine) bool {
-		task := idOf(l.GetTask())
+		task := id.Of(l.GetTask())
 		if selected, checked := n.selected[task]; !checked {
 			n.selected[task] = n.awaitSelected(ctx, task)
 		} else if !selected { // this manager may know the task by now

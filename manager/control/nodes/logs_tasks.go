@@ -45,13 +45,13 @@ func selectTasks(snap *store.Snapshot, refs []string) (*taskSelection, error) {
 func (s *taskSelection) add(snap *store.Snapshot, ref string) error {
 	svc, noService := lookup.Service(snap, ref)
 	if noService == nil {
-		s.services[idOf(svc.GetId())] = []uint64{allSlots}
+		s.services[id.Of(svc.GetId())] = []uint64{allSlots}
 		return nil
 	}
 	dot := strings.LastIndexByte(ref, '.')
 	if slot, err := strconv.ParseUint(ref[dot+1:], 10, 32); err == nil && slot > 0 && dot > 0 {
 		if service, err := lookup.Service(snap, ref[:dot]); err == nil {
-			x := idOf(service.GetId())
+			x := id.Of(service.GetId())
 			s.services[x] = append(s.services[x], slot)
 			return nil
 		}

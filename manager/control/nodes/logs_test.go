@@ -162,7 +162,6 @@ func TestLogsOfAllNodesAreMergedByTime(t *testing.T) {
 func TestLogTasksHaveTheTagAndTheLabels(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	n.RaiseToLevelTwo()
 	req := web()
 	req.Template.Container.Labels = map[string]string{"tier": "front, main", "other": "x"}
 	req.Template.LogDriver = &modelv1.LogDriver{Tag: "{{.Service.Name}}.{{.Task.Slot}}", Labels: []string{"tier", "none"}}
@@ -181,7 +180,6 @@ func serviceNamed(name string) *controlv1.CreateServiceRequest {
 func TestLogsAreRefusedWithAReason(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	n.RaiseToLevelTwo()
 	silent := web()
 	silent.Template.LogDriver = &modelv1.LogDriver{Name: "none"}
 	n.Task(50, n.PutService(silent), 1, 1, taskstate.Running)

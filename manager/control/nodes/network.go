@@ -76,7 +76,7 @@ func (s *Server) networkCheck(ctx context.Context, snap *store.Snapshot, msg *co
 	}
 	if msg.GetFrom() == "" {
 		n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetRef())
-		return idOf(n.GetId()), req, err
+		return id.Of(n.GetId()), req, err
 	}
 	t := connectedTask(snap, msg.GetFrom())
 	if t == nil {

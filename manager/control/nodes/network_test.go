@@ -20,7 +20,6 @@ import (
 func TestCheckNodeNetworkAsksTheNodeAndNamesItsPeers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	for n := range byte(3) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: num(n + 1).Bytes(), Number: uint32(n + 1)}}})
 	}
@@ -78,7 +77,6 @@ func TestCheckNodeNetworkReturnsOnlyPrintableText(t *testing.T) {
 func TestCheckNodeNetworkFindsTheNodeOfATask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.RaiseToLevelTwo()
 	service, network := w.PutService(web()), num(80)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{Id: network.Bytes(), Spec: &modelv1.NetworkSpec{Name: "front"}, Subnets: []string{"10.0.1.0/24"}}}})
 	connected := func(x byte, slot uint64, node byte, state modelv1.TaskState) {

@@ -7,11 +7,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/request"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -50,9 +49,6 @@ func (s *Server) ReadNodeReport(msg *controlv1.ReadNodeReportRequest, client grp
 // useNode records the use of a node in the audit trail, and opens a stream to it.
 func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref, use string) (Stream, error) {
 	snap := s.snapshot()
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return nil, request.RefuseLevel("streams to nodes need", featurelevel.Second, has)
-	}
 	if s.cfg.OpenNode == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
@@ -60,8 +56,8 @@ func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req pr
 	if err != nil {
 		return nil, err
 	}
-	if err := s.cfg.RecordUse.Record(ctx, snap, &logv1.AuditObject{Kind: "node", Id: n.GetId(), Name: display.NodeName(n), Became: use}); err != nil {
+	if err := s.cfg.RecordUse.Record(ctx, &logv1.AuditObject{Kind: "node", Id: n.GetId(), Name: display.NodeName(n), Became: use}); err != nil {
 		return nil, err
 	}
-	return s.cfg.OpenNode(ctx, idOf(n.GetId()), kind, req)
+	return s.cfg.OpenNode(ctx, id.Of(n.GetId()), kind, req)
 }

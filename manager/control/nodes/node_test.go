@@ -30,7 +30,6 @@ func (reportClient) Send(*controlv1.ReadNodeReportResponse) error { return nil }
 func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.RaiseToLevelTwo()
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		t.Error("a stream to the node was opened")
 		return nil, rpc.Errorf(errdefs.ErrInternal, "must not be called")

@@ -55,9 +55,3 @@ type Server struct{ cfg Config }
 func New(cfg Config) *Server { return &Server{cfg} }
 
 func (s *Server) snapshot() *store.Snapshot { return s.cfg.DB.Snapshot() }
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
-}

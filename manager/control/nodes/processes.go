@@ -15,7 +15,7 @@ const maxCommandText = 4 << 10
 // ListProcesses returns the processes in the container of a task.
 func (s *Server) ListProcesses(ctx context.Context, msg *controlv1.ListProcessesRequest) (*controlv1.ListProcessesResponse, error) {
 	snap := s.snapshot()
-	if err := s.checkUse(snap); err != nil {
+	if err := s.checkUse(); err != nil {
 		return nil, err
 	}
 	t, err := lookup.RunningTask(snap, msg.GetRef())

@@ -55,11 +55,11 @@ func (p Progress) Retry(node, task id.ID) string { return p.retries[nodeTask{nod
 // AddTo adds the progress to the tasks whose images are being pulled, and the reason to those with a retried step.
 func (p Progress) AddTo(tasks []*controlv1.TaskView) {
 	for _, v := range tasks {
-		node := idOf(v.GetTask().GetNode())
+		node := id.Of(v.GetTask().GetNode())
 		if mayPull(v) {
 			v.Pull = p.images[nodeImage{node, v.GetImage()}]
 		}
-		if reason := p.retries[nodeTask{node, idOf(v.GetTask().GetId())}]; reason != "" && mayRetry(v) {
+		if reason := p.retries[nodeTask{node, id.Of(v.GetTask().GetId())}]; reason != "" && mayRetry(v) {
 			v.Task.Reason = reason
 		}
 	}
@@ -77,11 +77,11 @@ func mayPull(v *controlv1.TaskView) bool {
 }
 
 // Pulls asks the nodes of tasks for the images that they are pulling and the steps that they retry. Nodes that do
-// not answer, for example because they run an older version, are missing in the result.
+// not answer are missing in the result.
 func (s *Server) Pulls(ctx context.Context, tasks []*controlv1.TaskView) Progress {
 	var nodes []id.ID
 	for _, v := range tasks {
-		if node := idOf(v.GetTask().GetNode()); mayRetry(v) && len(nodes) < pullNodes && !slices.Contains(nodes, node) {
+		if node := id.Of(v.GetTask().GetNode()); mayRetry(v) && len(nodes) < pullNodes && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -114,7 +114,7 @@ func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) Progress
 			}
 		}
 		for _, r := range answers[i].GetRetries() {
-			found.retries[nodeTask{node, idOf(r.GetTask())}] = rpc.OneLine(r.GetReason(), maxRetryReason)
+			found.retries[nodeTask{node, id.Of(r.GetTask())}] = rpc.OneLine(r.GetReason(), maxRetryReason)
 		}
 	}
 	return found

@@ -29,7 +29,7 @@ const (
 // does not delay the others.
 func (s *Server) WatchStats(msg *controlv1.WatchStatsRequest, client grpc.ServerStreamingServer[controlv1.WatchStatsResponse]) error {
 	snap := s.snapshot()
-	if err := s.checkUse(snap); err != nil {
+	if err := s.checkUse(); err != nil {
 		return err
 	}
 	interval := cmp.Or(time.Duration(msg.GetInterval()), minStatsInterval)
@@ -76,7 +76,7 @@ func statsTasks(snap *store.Snapshot, refs []string) (found []*store.Task, err e
 	}
 	for _, ref := range refs {
 		if svc := snap.ServiceByName(ref); svc != nil {
-			for t := range snap.TasksByService(idOf(svc.GetId())) {
+			for t := range snap.TasksByService(id.Of(svc.GetId())) {
 				if lookup.HasContainer(t) {
 					found = append(found, t)
 				}

@@ -80,7 +80,7 @@ func TestEachReadyNodeIsAskedForItsHostAndSpeaksOnlyForItself(t *testing.T) {
 		},
 	}
 	w.update(t.Context(), world.snapshot(), nil)
-	if got := (<-w.values).GetNode(); len(w.nodes) != 1 || idOf(got.GetNode()) != num(1) || got.GetMemory() != 7 {
+	if got := (<-w.values).GetNode(); len(w.nodes) != 1 || id.Of(got.GetNode()) != num(1) || got.GetMemory() != 7 {
 		t.Errorf("got %v from %d nodes, want the value of dev01 only", got, len(w.nodes))
 	}
 	world.MarkDown(1, 1)

@@ -52,7 +52,7 @@ func (w *statsWatcher) update(ctx context.Context, snap *store.Snapshot, tasks [
 	wanted := make(map[id.ID][][]byte)
 	for n := range snap.Nodes() {
 		if w.request.GetNodes() && lookup.IsReady(n) {
-			wanted[idOf(n.GetId())] = nil
+			wanted[id.Of(n.GetId())] = nil
 		}
 	}
 	for _, t := range tasks {

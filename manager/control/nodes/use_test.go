@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -40,7 +39,6 @@ func (copyFromClient) Send(*controlv1.CopyFromResponse) error { return nil }
 func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.RaiseToLevelTwo()
 	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		t.Error("a stream to the node was opened")
@@ -69,27 +67,20 @@ func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 	}
 }
 
-// TestTheTrailDoesNotSayThatAUseSucceeded runs a program at the level at which all managers know the new form of the record, and below.
 func TestTheTrailDoesNotSayThatAUseSucceeded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.RaiseToLevelTwo()
 	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node is down")
 	}
 	var use *logv1.AuditEvent
 	w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, e *logv1.AuditEvent) error { use = e; return nil }
-	for _, level := range []uint32{featurelevel.Second, featurelevel.Third} {
-		if level > w.snapshot().FeatureLevel() {
-			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
-		}
-		if _, err := w.exec(&controlv1.ExecStart{Ref: "web.1", Command: []string{"sh"}}); err == nil {
-			t.Fatal("no error from a node that is down")
-		}
-		if use.GetRequested() != (level >= featurelevel.Third) || !strings.HasPrefix(use.GetObjects()[0].GetBecame(), "asked to run ") {
-			t.Errorf("at level %d, the record is %v", level, use)
-		}
+	if _, err := w.exec(&controlv1.ExecStart{Ref: "web.1", Command: []string{"sh"}}); err == nil {
+		t.Fatal("no error from a node that is down")
+	}
+	if !use.GetRequested() || !strings.HasPrefix(use.GetObjects()[0].GetBecame(), "asked to run ") {
+		t.Errorf("the record is %v, want a request", use)
 	}
 }
 
@@ -114,7 +105,6 @@ func TestAnotherSpellingDoesNotHideAFile(t *testing.T) {
 func TestTheTrailNamesTheProgramThatRuns(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.RaiseToLevelTwo()
 	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		return nil, rpc.Errorf(errdefs.ErrUnavailable, "no node")

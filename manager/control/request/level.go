@@ -16,19 +16,8 @@ var completedSettings = []proto.Message{&modelv1.ClusterSpec{}, &modelv1.Service
 // CheckLevel returns an error if m has a setting that needs a higher feature level than the swarm has. It does not search
 // messages that have the type of a message in skip.
 func CheckLevel(snap *store.Snapshot, m proto.Message, skip ...proto.Message) error {
-	return CheckNeed(snap, featurelevel.Highest(m, skip...))
-}
-
-// CheckNeed returns an error if the swarm is below the feature level of a setting.
-func CheckNeed(snap *store.Snapshot, need featurelevel.Need) error {
-	if has := snap.FeatureLevel(); has < need.Level {
-		return RefuseLevel(need.Title+" needs", need.Level, has)
+	if need, has := featurelevel.Highest(m, skip...), snap.FeatureLevel(); has < need.Level {
+		return rpc.RefuseLevel(need.Title+" needs", need.Level, has)
 	}
 	return nil
-}
-
-// RefuseLevel returns the error for a feature that needs a higher feature level; what is
-// the subject and verb of the message.
-func RefuseLevel(what string, needs, has uint32) error {
-	return rpc.RefuseLevel(what, needs, has)
 }

@@ -5,9 +5,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
@@ -17,10 +15,10 @@ type UseRecorder func(ctx context.Context, caller rpc.Caller, use *logv1.AuditEv
 // Record records that the caller uses objects which the log does not change: the container of a task, or a
 // volume. Call it before the use begins, and refuse the use after an error, so that no use is missing in the trail. The objects
 // contain no arguments and no data, because these can be secret. A nil UseRecorder returns an error.
-func (u UseRecorder) Record(ctx context.Context, snap *store.Snapshot, objects ...*logv1.AuditObject) error {
+func (u UseRecorder) Record(ctx context.Context, objects ...*logv1.AuditObject) error {
 	if u == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager has no audit trail")
 	}
 	caller, _ := rpc.FromContext(ctx)
-	return u(ctx, caller, &logv1.AuditEvent{Objects: objects, Requested: snap.FeatureLevel() >= featurelevel.Third})
+	return u(ctx, caller, &logv1.AuditEvent{Objects: objects, Requested: true})
 }

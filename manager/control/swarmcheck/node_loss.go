@@ -85,12 +85,9 @@ func withoutQuorum(l reconcile.Loss) reconcile.Loss {
 
 // describeLoss returns "" for a service that recovers, or whose remaining tasks are all that it wants on these nodes.
 func describeLoss(l reconcile.Loss) string {
-	switch left := l.Running - l.Waiting; {
-	case left == 0, l.Waiting > 0 && !l.OnlyPerNodeLimit:
+	if left := l.Running - l.Waiting; left == 0 || l.Waiting > 0 && !l.OnlyPerNodeLimit {
 		reason := strings.ReplaceAll(l.Reason, ", which "+phrase.NodeDown, "") // only in the preview
 		return strings.TrimSuffix(fmt.Sprintf("%d of %d tasks run: %s", left, l.Running, reason), ": ")
-	case l.LeftVolume != "":
-		return "a task continues without the data of volume " + l.LeftVolume + "; to let it wait instead, mount the volume with volume-opt=pin=true"
 	}
 	return ""
 }

@@ -110,19 +110,10 @@ func encryption(snap *store.Snapshot) weaknesses {
 	return weakness(wholeSwarm, "the encryption of networks is off", "ctl swarm update --data-path-encryption on")
 }
 
-func addressCheck(snap *store.Snapshot) (found weaknesses) {
-	if snap.Cluster().GetChecksAddresses() {
-		return nil
-	}
-	for n := range snap.Nodes() {
-		if featurelevel.HasOlderAgent(n, featurelevel.Fourth) {
-			found = append(found, weakness(display.NodeName(n), "it runs the older version "+n.GetDescription().GetVersion(), "ctl machine upgrade "+display.NodeRef(n))...)
-		}
-	}
-	if len(found) > 0 { // the level comes last, because it ends the way back
-		return found
-	}
-	return weakIf(snap.FeatureLevel() < featurelevel.Fourth, fmt.Sprintf("the swarm is at feature level %d", snap.FeatureLevel()), "ctl swarm update --feature-level latest")
+// addressCheck finds a swarm below the floor, whose leader cannot turn the check on.
+func addressCheck(snap *store.Snapshot) weaknesses {
+	staysOff := !snap.Cluster().GetChecksAddresses() && snap.FeatureLevel() < featurelevel.Floor
+	return weakIf(staysOff, fmt.Sprintf("the swarm is at feature level %d", snap.FeatureLevel()), "ctl swarm update --feature-level latest")
 }
 
 // dockerSockets leaves out the role discovery, which is made for such sockets. Only the user can edit the file of a daemon

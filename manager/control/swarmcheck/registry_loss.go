@@ -3,7 +3,6 @@ package swarmcheck
 import (
 	"fmt"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -29,16 +28,14 @@ func missingSpare(snap *store.Snapshot, s reconcile.Spare) (why string, commands
 	switch {
 	case !s.Holder.IsZero():
 		return fmt.Sprintf("%s, which has the image, is not connected", display.NodeName(snap.Node(s.Holder))), []string{"ctl node ls"}
-	case snap.FeatureLevel() < featurelevel.Sixth:
-		return fmt.Sprintf("the swarm needs feature level %d to keep spare images and to know the images of its nodes", featurelevel.Sixth), []string{"ctl info"}
 	case s.Obstacle == reconcile.SpareLoaded:
 		return noCopy + ", which was loaded from an archive", []string{"ctl image load --node " + display.NodeRef(snap.Node(s.Candidates[0])) + " FILE"}
 	case s.Obstacle == reconcile.SpareUntrusted:
 		return noCopy + ", which the rules for images do not trust", []string{"ctl image trust check"}
 	case s.Obstacle == reconcile.SparesOff:
 		return noCopy, []string{"ctl swarm update --spare-images on"}
-	case s.Obstacle == reconcile.SpareOlderNodes:
-		return "nodes with an older version do not report their images; upgrade them", []string{"ctl node ls"}
+	case s.Obstacle == reconcile.SpareUnreported:
+		return "the nodes have not reported their images", []string{"ctl node ls"}
 	case s.Obstacle == reconcile.SpareUnsettled:
 		return noCopy + " yet; a task is starting", nil
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/backupspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/volumes"
@@ -15,11 +14,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// volumeBackups finds nothing below feature level 5, where no command could mend it.
 func volumeBackups(snap *store.Snapshot) (found weaknesses) {
-	if snap.FeatureLevel() < featurelevel.Fifth {
-		return nil
-	}
 	backups := volumes.Backups(snap)
 	for name, writer := range volumes.Writers(snap) {
 		switch b := backups[name]; {

@@ -1,18 +1,11 @@
 package swarmtest
 
 import (
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// EnableHandovers raises the swarm to the feature level from which tasks have roles.
-func (w *World) EnableHandovers() {
-	w.Helper()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
-}
 
 // TaskWithRole creates task x of the target revision on node n, and reports its state. A held task gets the desired state READY.
 func (w *World) TaskWithRole(x byte, service id.ID, slot uint64, n byte, role modelv1.TaskRole, state modelv1.TaskState) {

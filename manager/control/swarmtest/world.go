@@ -15,6 +15,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -48,19 +49,19 @@ func New(t *testing.T) *World {
 	return w
 }
 
-// Init creates a swarm with the given number of managers, named dev01, dev02 and so on. The first one is the leader and
+// Init creates a swarm at the floor with the given number of managers, named dev01, dev02 and so on. The first one is the leader and
 // serves the calls. Node n has the id Num(n) and the raft id n. roots are the certificates of the root CA, and may be nil.
 func (w *World) Init(managers byte, roots [][]byte, fips bool) {
 	w.Helper()
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: Num(200).Bytes(), Spec: &modelv1.ClusterSpec{Name: "default"}, Fips: fips,
+		Id: Num(200).Bytes(), Spec: &modelv1.ClusterSpec{Name: "default"}, Fips: fips, FeatureLevel: featurelevel.Floor,
 		Root:        &modelv1.RootCA{Certificates: roots, Key: []byte("very secret")},
 		WorkerToken: []byte("worker secret 16"), ManagerToken: []byte("manager secret16"),
 	}}})
 	for n := range managers {
 		w.Node(n+1, modelv1.Role_ROLE_MANAGER)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
-			RaftId: uint64(n + 1), Node: Num(n + 1).Bytes(), Address: fmt.Sprintf("dev%02d:2377", n+1), Voter: true,
+			RaftId: uint64(n + 1), Node: Num(n + 1).Bytes(), Address: fmt.Sprintf("dev%02d:2377", n+1), Voter: true, FeatureLevel: featurelevel.Floor,
 		}}})
 	}
 }
@@ -72,6 +73,19 @@ func (w *World) PutService(req *controlv1.CreateServiceRequest) id.ID {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: x.Bytes(), Number: 1, Template: req.GetTemplate()}}},
 		&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: x.Bytes(), Spec: req.GetSpec(), Current: 1, Target: 1, LastRevision: 1}}})
 	return x
+}
+
+// EditStoredTemplate changes the only revision of a service without tasks, so that it looks as an earlier version has stored it.
+func (w *World) EditStoredTemplate(service id.ID, edit func(*modelv1.TaskTemplate)) {
+	w.Helper()
+	svc, r := proto.CloneOf(w.Snapshot().Service(service)), proto.CloneOf(w.Snapshot().Revision(service, 1))
+	edit(r.GetTemplate())
+	unused := proto.CloneOf(svc)
+	unused.Current, unused.Target = 0, 0
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: unused}},
+		&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindRevision, Key: store.RevisionKey(service, 1)}}},
+		&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: r}},
+		&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 }
 
 // Snapshot returns the current state.
@@ -94,7 +108,7 @@ func (w *World) Node(n byte, role modelv1.Role) {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 		Id: Num(n).Bytes(), Role: role, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED,
 		Spec:        &modelv1.NodeSpec{Role: role, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
-		Description: &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n)},
+		Description: &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), FeatureLevel: featurelevel.Floor},
 		Status:      &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 	}}})
 }
@@ -113,7 +127,7 @@ func (w *World) Observe(n byte, status *modelv1.NodeStatus) {
 	node := w.Snapshot().Node(Num(n))
 	name := cmp.Or(node.GetSpec().GetName(), node.GetDescription().GetHostname(), Num(n).String())
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: Num(n).Bytes(), Status: status,
-		Description: &modelv1.NodeDescription{Hostname: name, FeatureLevel: 2, WireguardKey: []byte{n}}}}})
+		Description: &modelv1.NodeDescription{Hostname: name, FeatureLevel: featurelevel.Floor, WireguardKey: []byte{n}}}}})
 }
 
 // Task creates a task on node n and reports its state.
@@ -130,12 +144,6 @@ func (w *World) Task(x byte, service id.ID, slot uint64, n byte, state modelv1.T
 func (w *World) PutVolume(x byte, name string, n byte, removing bool) {
 	w.Helper()
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: Num(x).Bytes(), Name: name, Node: Num(n).Bytes(), Used: true, Removing: removing}}})
-}
-
-// RaiseToLevelTwo raises the feature level of the swarm to 2.
-func (w *World) RaiseToLevelTwo() {
-	w.Helper()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 2}}})
 }
 
 // Restore begins a new history with the current state.

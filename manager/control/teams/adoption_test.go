@@ -8,8 +8,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -130,7 +128,6 @@ func TestAnAllowanceEndsOnlyUnusedAndTakesTheRollbackWithIt(t *testing.T) {
 func TestAnEndedAllowanceAlsoTakesThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 		w.must(w.team("shop", `allow: "bind=/"`))
 		w.must(w.service(w.as("shop"), "shop_web", bindsRoot))
 		w.run()
@@ -195,14 +192,4 @@ func TestATeamIsRemovedOnlyWithoutUsersAndLeavesItsObjects(t *testing.T) {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindUser, Key: user}}})
 	w.must(w.RemoveTeam(w.Ctx(), parse(t, &controlv1.RemoveTeamRequest{}, `ref: "shop"`)))
 	w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.CapAdd = []string{"SYS_ADMIN"} }))
-}
-
-func TestTeamsNeedFeatureLevelFour(t *testing.T) {
-	t.Parallel()
-	w := &world{World: controltest.NewWorld(t, 1)}
-	w.RaiseToLevelTwo()
-	_, err := w.team("shop", "")
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "teams need feature level 4", "")
-	_, err = w.CreateNetwork(w.Ctx(), parse(t, &controlv1.CreateNetworkRequest{}, `spec {name: "front" options {key: "teams" value: "connect"}}`))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 4", "")
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,7 +19,6 @@ func (w *world) deployKey(data string) (*controlv1.DeployFileResponse, error) {
 func TestADeployedVersionCountsForTheLimitOfItsTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		w.must(w.team("shop", `limits {file_bytes: 10}`))
 		w.must(w.secret(w.Server, "shop_key", 1))
 		tried, err := w.as("shop").TryChanges(w.Ctx(), parse(w.T, &controlv1.TryChangesRequest{}, `changes {deploy_file {kind: FILE_KIND_SECRET ref: "shop_key" size: 21}}`))

@@ -8,14 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
-
-func (w *world) raiseToSixthLevel() {
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-}
 
 // member creates two replicas with an identity and a host name, and returns the warnings.
 func (w *world) member(s controlv1.ControlServer, name, hostname string) string {
@@ -50,7 +44,6 @@ func (w *world) wantHostname(s controlv1.ControlServer, service, reason string) 
 func TestATeamLearnsWhyItsCertificatesLackAHostName(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.raiseToSixthLevel()
 	w.must(w.team("shop", ""))
 	w.must(w.team("bank", ""))
 	w.must(w.service(w.as("bank"), "bank-db1"))
@@ -85,8 +78,6 @@ func TestALaterServiceOrTeamTakesItsNameFromTheCertificatesOfTasks(t *testing.T)
 			return update(func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = n })
 		}
 		w.member(w.Server, "pg", "db{{.Task.Slot}}")
-		w.wantHostname(w.Server, "pg", "feature level 6")
-		w.raiseToSixthLevel()
 		w.must(w.service(w.Server, "db3"))
 		w.wantHostname(w.Server, "pg", "")
 
@@ -118,7 +109,6 @@ func TestAForbiddenHostNameStaysOutOfCertificatesAfterItsTeam(t *testing.T) {
 			setHostname := func(name string) {
 				update(func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Hostname = name })
 			}
-			w.raiseToSixthLevel()
 			w.must(w.team("shop", withBlog))
 			w.member(w.as("shop"), "blog_pg", "pay{{.Task.Slot}}")
 			w.member(w.as("shop"), "blog_own", "blog-db{{.Task.Slot}}")

@@ -13,7 +13,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	"pgregory.net/rapid"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -21,7 +20,6 @@ import (
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -89,7 +87,6 @@ func rollBackRelease(r *controlv1.UpdateServiceRequest) {
 func TestThePreviousReleaseMustHaveATrustedImage(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 		w.enforceShop()
 		w.must(w.changeTrust(`add {pattern: "example.com/old/*"}`))
 		w.must(w.service(w.Server, "web", withImage("example.com/old/web:1")))

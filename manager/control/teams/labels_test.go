@@ -53,13 +53,10 @@ func TestAServiceWithAStoredUnreadableLabelCanBeUpdatedAndIsAFinding(t *testing.
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "Traefik cannot read", "change the settings")
 }
 
-func TestAllowancesForTraefikNeedTheFifthLevelAndShareNothingOfATeam(t *testing.T) {
+func TestAllowancesForTraefikShareNothingOfATeam(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	const allow = `allow: ["middleware=https-redirect", "label=traefik.http.services.shop.loadbalancer.healthcheck.path"]`
-	_, err := w.team("shop", allow)
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 5", "")
-	w.raiseToFifthLevel()
 	change, err := w.team("shop", allow)
 	w.must(change, err)
 	w.wantWarnings(change.GetWarnings(), "team shop chooses the value")
@@ -88,7 +85,6 @@ func TestAnAllowedLabelForAFileOrAnAddressIsAFinding(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"middlewares.shop.basicauth.usersfile", "middlewares.shop.forwardauth.address", "services.shop.loadbalancer.server.url"} {
 		w, entry := newWorld(t), "label=traefik.http."+key
-		w.raiseToFifthLevel()
 		w.must(w.team("shop", fmt.Sprintf(`allow: [%q, "label=traefik.http.routers.shop.priority"]`, entry)))
 		w.wantWeaknesses("team-labels", "shop: it may use "+entry+" [ctl team update --allow-rm "+entry+" shop]")
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/testenv"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -68,7 +69,6 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
 		w.clusterVolume("shop_disk")
@@ -143,7 +143,7 @@ func (w *world) populate(team string) {
 	for v := range w.Snapshot().Volumes() {
 		pins[v.GetName()] = v.GetId()
 	}
-	w.describe(2, max(4, w.Snapshot().FeatureLevel()), pins)
+	w.describe(2, featurelevel.Floor, pins)
 	w.Settle(nil)
 }
 

@@ -11,7 +11,6 @@ import (
 
 func TestTheMinimumOfATeamOnlyWarnsTheAdminWhoDrains(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToSixthLevel()
 		w.must(w.team("shop", ""))
 		w.must(w.service(w.as("shop"), "shop_db", `spec {replicated {replicas: 2} min_available: 1} template {placement {max_replicas_per_node: 1}}`))
 		w.run()

@@ -38,8 +38,7 @@ func TestNodeLossNamesTheServicesThatDoNotRecover(t *testing.T) {
 			"web: without dev01 or dev02 or dev03, 2 of 3 tasks run: no suitable node among 3 (1 is down, 2 have less than 4.657GiB of memory free) []"},
 		"pinned data": {[]string{onSecondNode, `template {container {mounts {type: MOUNT_TYPE_VOLUME source: "db" target: "/db" volume_options {key: "pin" value: "true"}}}}`},
 			"web: without dev02, 0 of 1 tasks run: volume db is on dev02 []"},
-		"local data": {[]string{replicas(3), withData}, "web: without dev01 or dev02 or dev03, a task continues without the data of volume db" +
-			"; to let it wait instead, mount the volume with volume-opt=pin=true []"},
+		"local data": {[]string{replicas(3), withData}, "web: without dev01, 2 of 3 tasks run: volume db is on dev01 []"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {

@@ -73,12 +73,12 @@ func (s NodeScope) Filter(response proto.Message) {
 		r.Volumes = slices.DeleteFunc(r.Volumes, func(v *modelv1.NodeVolume) bool { return !s.hasVolume(v) })
 		for _, v := range r.GetVolumes() {
 			// A service without a team can mount the volume. A removal or a move would tell the node that its hidden task has ended.
-			v.Tasks = slices.DeleteFunc(v.Tasks, func(x []byte) bool { return s.hidesTask(x) && !s.Whole().Task(idOf(x)).Terminal() })
+			v.Tasks = slices.DeleteFunc(v.Tasks, func(x []byte) bool { return s.hidesTask(x) && !s.Whole().Task(id.Of(x)).Terminal() })
 		}
 	case *dispatchv1.ListPullsResponse:
-		r.Retries = slices.DeleteFunc(r.Retries, func(retry *dispatchv1.Retry) bool { return s.Task(idOf(retry.GetTask())) == nil })
+		r.Retries = slices.DeleteFunc(r.Retries, func(retry *dispatchv1.Retry) bool { return s.Task(id.Of(retry.GetTask())) == nil })
 		for _, retry := range r.GetRetries() {
-			if t := s.Task(idOf(retry.GetTask())); len(t.ClusterVolumes) > 0 && !t.Held() { // the cause can be the text of a driver, with servers and options
+			if t := s.Task(id.Of(retry.GetTask())); len(t.ClusterVolumes) > 0 && !t.Held() { // the cause can be the text of a driver, with servers and options
 				retry.Reason, _, _ = strings.Cut(retry.GetReason(), ": ")
 			}
 		}
@@ -93,7 +93,7 @@ func (s NodeScope) hasTask(r interface{ GetRef() string }) bool {
 
 // hidesTask is false for a task that was deleted since the handler has chosen it.
 func (s NodeScope) hidesTask(x []byte) bool {
-	return s.Task(idOf(x)) == nil && s.Whole().Task(idOf(x)) != nil
+	return s.Task(id.Of(x)) == nil && s.Whole().Task(id.Of(x)) != nil
 }
 
 func (s NodeScope) hasVolume(v interface{ GetName() string }) bool { return s.InScope(v.GetName()) }

@@ -12,7 +12,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control"
@@ -40,7 +39,6 @@ func (w *world) wantNoOneOff(s controlv1.ControlServer, request, want string) {
 
 func TestAOneOffJobCopiesTheCurrentRevisionWithoutItsTraffic(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.must(w.secret(w.Server, "pw", 1))
 		w.must(w.service(w.Server, "web", `spec {labels {key: "a" value: "b"} ports {target: 80}} networks {ref: "front" aliases: "www"}
 			registry_auth {registry: "docker.io" username: "u" password: "p"}
@@ -65,8 +63,8 @@ func TestAOneOffJobCopiesTheCurrentRevisionWithoutItsTraffic(t *testing.T) {
 			w.Errorf("got %v, want the login and the identity of web, without labels and ports", job)
 		}
 		console := w.oneOff(w.Server, `ref: "web" interactive: true share_volumes: true`).GetSpec().GetName()
-		if w.run(); !slices.Equal(w.nodesOf(name), node) || w.nodesOf(console) != nil {
-			w.Errorf("the jobs run on %v and %v, want the node with the data, and no older agent for the interactive one", w.nodesOf(name), w.nodesOf(console))
+		if w.run(); !slices.Equal(w.nodesOf(name), node) || !slices.Equal(w.nodesOf(console), node) {
+			w.Errorf("the jobs run on %v and %v, want the node with the data", w.nodesOf(name), w.nodesOf(console))
 		}
 		for _, change := range []func(*controlv1.UpdateServiceRequest){toImage("other"), rollBack} {
 			if err := w.Update(name, change); err == nil || !strings.Contains(err.Error(), "can only be removed") {
@@ -79,8 +77,6 @@ func TestAOneOffJobCopiesTheCurrentRevisionWithoutItsTraffic(t *testing.T) {
 func TestAOneOffJobHasTheRulesOfItsOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.must(w.service(w.Server, "web", `networks {ref: "host"}`))
-		w.wantNoOneOff(w.Server, `ref: "web"`, "service run needs feature level 5")
-		w.raiseToFifthLevel()
 		w.must(w.team("shop", "limits {tasks: 2}"))
 		w.must(w.team("api-run", ""))
 		long := "shop_" + strings.Repeat("x", 58)
@@ -103,7 +99,6 @@ func TestAOneOffJobHasTheRulesOfItsOwner(t *testing.T) {
 		}
 	})
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.enforceShop()
 		w.must(w.service(w.Server, "web", withImage("example.com/shop/web:1")))
 		w.oneOff(w.Server, `ref: "web"`)
@@ -114,7 +109,6 @@ func TestAOneOffJobHasTheRulesOfItsOwner(t *testing.T) {
 
 func TestARotationLeavesAOneOffJobAloneAndItsSourceRemovesIt(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.must(w.secret(w.Server, "pw", 1))
 		w.must(w.service(w.Server, "web", `template {secrets {name: "pw"}}`))
 		job := w.oneOff(w.Server, `ref: "web"`)
@@ -160,7 +154,6 @@ func TestAOneOffJobGetsNoSecondTaskAndIsRemovedAnHourAfterItsEnd(t *testing.T) {
 		},
 	} {
 		inWorld(t, func(w *world) {
-			w.raiseToFifthLevel()
 			w.must(w.service(w.Server, "web", replicas(0)))
 			job := w.oneOff(w.Server, `ref: "web"`)
 			happen(w, job.GetSpec().GetName())
@@ -184,7 +177,6 @@ func TestAOneOffJobGetsNoSecondTaskAndIsRemovedAnHourAfterItsEnd(t *testing.T) {
 
 func TestARestoredOneOffTaskStartsNoContainer(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.must(w.service(w.Server, "web", replicas(0), `networks {ref: "host"}`))
 		w.oneOff(w.Server, `ref: "web"`)
 		w.Settle(func(*store.Task) *modelv1.TaskStatus { return nil })
@@ -197,7 +189,6 @@ func TestARestoredOneOffTaskStartsNoContainer(t *testing.T) {
 
 func TestTheLimitOfProcessesHasRoomForTheLauncher(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.must(w.secret(w.Server, "pw", 1))
 		w.must(w.service(w.Server, "web", `template {secrets {name: "pw"} limits {pids: 2}}`))
 		w.wantNoOneOff(w.Server, `ref: "web" env: 'A={{secret "pw"}}'`, "at least 6 with a secret in a variable")
@@ -211,7 +202,6 @@ func TestTheLimitOfProcessesHasRoomForTheLauncher(t *testing.T) {
 
 func TestNoAddressOfItsSourceLeadsToAOneOffJob(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.raiseToFifthLevel()
 		w.must(w.service(w.Server, "web", `spec {ports {target: 80}} networks {ref: "front" aliases: "www"}
 			template {host_ports {target: 81 published: 81} container {hostname: "www"}}`))
 		random, networks, seen := rand.New(rand.NewPCG(1, 6)), netstate.New(w.Store), 0
@@ -227,7 +217,7 @@ func TestNoAddressOfItsSourceLeadsToAOneOffJob(t *testing.T) {
 			}
 			w.run()
 			for n := range w.Snapshot().Nodes() {
-				seen += w.checkOneOffAddresses(networks.Open(swarmtest.ID(n.GetId()), featurelevel.Fifth, nil))
+				seen += w.checkOneOffAddresses(networks.Open(swarmtest.ID(n.GetId()), nil))
 			}
 		}
 		if seen == 0 {

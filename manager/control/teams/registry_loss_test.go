@@ -43,12 +43,10 @@ func TestRegistryLossSaysWhyAServiceHasNoSpareImage(t *testing.T) {
 		}
 		key := imagekey.For(image, id.ID(w.Snapshot().ServiceByName("web").GetId())).FaultKey()
 
-		want("the swarm needs feature level 6 to keep spare images and to know the images of its nodes [ctl info]")
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		want(lacks + " [ctl swarm update --spare-images on]")
 		w.setSpareImages(new(true))
 		w.setSpareImages(nil)
-		want("nodes with an older version do not report their images; upgrade them [ctl node ls]")
+		want("the nodes have not reported their images [ctl node ls]")
 		w.reportImages(3, nil, imagekey.Public(image)) // the constraint excludes this node
 		w.reportImages(2, nil)
 		w.reportImages(1, nil, imagekey.Public(image))

@@ -8,14 +8,8 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
-
-func (w *world) raiseToFifthLevel() {
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
-}
 
 func (w *world) tryRemoval(team string) (*controlv1.TeamChange, error) {
 	resp, err := w.GetTeam(w.Ctx(), &controlv1.GetTeamRequest{Ref: team, TryRemoval: true})
@@ -63,7 +57,6 @@ func TestAForbiddenAliasStaysWithoutEffectAfterItsTeamUntilAnOperatorAddsIt(t *t
 				}))
 				w.run()
 			}
-			w.raiseToFifthLevel()
 			w.must(w.team("shop", withBlog))
 			w.must(w.service(w.as("shop"), "blog_web", foreignName))
 			w.run()
@@ -90,7 +83,6 @@ func TestAServiceThatIsCreatedDuringAReleaseGetsNoForbiddenAlias(t *testing.T) {
 	t.Parallel()
 	for name, release := range releases {
 		w := newWorld(t)
-		w.raiseToFifthLevel()
 		w.must(w.team("shop", withBlog))
 		w.beforeNextCommit(func() { w.must(w.service(w.as("shop"), "blog_web", foreignName)) })
 		release(w)
@@ -109,14 +101,14 @@ func TestAReleaseNamesItsServicesAndWhatTheyGain(t *testing.T) {
 	if err != nil || len(change.GetReleased()) != 2 || w.Snapshot().Index() != before {
 		t.Errorf("got %v (%v), want two services and no change", change, err)
 	}
-	w.wantWarnings(change.GetWarnings(), "reach other teams", "from processes of the hosts", "ctl stack rm blog; ctl service rm shop_all", "more nodes at once: shop_all", "below feature level 5", "pay.example.com")
+	w.wantWarnings(change.GetWarnings(), "reach other teams", "from processes of the hosts", "ctl stack rm blog; ctl service rm shop_all", "more nodes at once: shop_all")
 
 	w.must(w.addRule("https://login.example.com", `claims {key: "sub" value: "ci"} role: USER_ROLE_TEAM_OPERATOR grants {team: "shop" role: USER_ROLE_OPERATOR}`))
 	_, err = w.tryRemoval("shop")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "still has rules", "ctl stack rm blog; ctl service rm shop_all; then run: ctl issuer disallow")
 
 	change, err = w.updateTeam("shop", `allow: "network=front"`)
-	if err != nil || len(change.GetReleased()) != 1 || w.Snapshot().ServiceByName("blog_web").GetWithheldNames() != nil {
-		t.Errorf("got %v (%v), want only blog_web, and no field of level 5", change, err)
+	if err != nil || len(change.GetReleased()) != 1 || w.Snapshot().ServiceByName("blog_web").GetWithheldNames() == nil {
+		t.Errorf("got %v (%v), want only blog_web, with withheld names", change, err)
 	}
 }

@@ -7,10 +7,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
@@ -18,7 +18,6 @@ import (
 func TestATeamRestoresOnlyItsOwnVolumes(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 5}}})
 		w.populate("shop")
 		w.populate("bank")
 		both, err := w.ForTeams(w.Ctx(), []string{"shop", "bank"}, false)
@@ -55,10 +54,9 @@ func TestATeamRestoresOnlyItsOwnVolumes(t *testing.T) {
 func TestATeamChoosesOnlyAmongItsOwnCopies(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 6}}})
 		w.populate("shop")
 		w.populate("bank")
-		w.describe(1, 6, nil)
+		w.describe(1, featurelevel.Floor, nil)
 		w.volumes[1] = append(w.volumes[1], &modelv1.NodeVolume{Name: "shop_old", Id: swarmtest.Num(90).Bytes()})
 		both, err := w.ForTeams(w.Ctx(), []string{"shop", "bank"}, false)
 		w.must(both, err)

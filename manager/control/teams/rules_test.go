@@ -11,6 +11,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -185,7 +186,7 @@ func TestVolumesOfATeamFollowItsRulesAndConstraints(t *testing.T) {
 	}
 	_, err = w.as("shop").MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev01"`))
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "node dev01 does not satisfy", "")
-	w.describe(3, 3, nil)
+	w.describe(3, featurelevel.Floor-1, nil)
 	_, err = w.as("shop").MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev03"`))
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "node dev03 runs an older version", "")
 }
@@ -200,10 +201,10 @@ func TestTasksOfATeamLeaveAPromotedNodeAndAvoidOlderAgents(t *testing.T) {
 			}
 		}
 		w.must(w.team("shop", ""))
-		w.describe(3, 3, nil)
+		w.describe(3, featurelevel.Floor-1, nil)
 		w.must(w.service(w.as("shop"), "shop_web", replicas(3)))
 		want(2, 2, 2)
-		w.describe(3, 4, nil)
+		w.describe(3, featurelevel.Floor, nil)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeRole{NodeRole: &logv1.NodeRole{Node: swarmtest.Num(2).Bytes(), Role: modelv1.Role_ROLE_MANAGER}}})
 		want(3, 3, 3)
 		_, err := w.updateTeam("shop", `constraints: "node.hostname==typo"`)

@@ -49,7 +49,7 @@ func NamePrefix(snap *store.Snapshot) (prefix string) {
 
 // NewCheck begins the check of an object of the team.
 func NewCheck(snap *store.Snapshot, team *modelv1.Team, name string) *teamspec.Check {
-	return teamspec.NewCheck(team.GetSpec(), name, func(x []byte) string { return snap.Network(idOf(x)).GetSpec().GetName() })
+	return teamspec.NewCheck(team.GetSpec(), name, func(x []byte) string { return snap.Network(id.Of(x)).GetSpec().GetName() })
 }
 
 // brokenRulesError marks the results of Refusal.
@@ -92,7 +92,7 @@ func NodeFault(team *modelv1.Team, n *modelv1.Node) string {
 	if c := ViolatedConstraint(team, n); c != "" {
 		return Unsatisfied + " " + c
 	}
-	if team != nil && featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth {
+	if team != nil && !featurelevel.HasSupportedAgent(n) {
 		return "runs an older version"
 	}
 	return ""
@@ -109,17 +109,11 @@ func ExcludesNodes(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision
 }
 
 func suitableNodes(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) (count uint64) {
-	g, _ := schedule.GroupOf(idOf(r.GetService()), r, team) // with an unreadable placement, more nodes count
+	g, _ := schedule.GroupOf(id.Of(r.GetService()), r, team) // with an unreadable placement, more nodes count
 	for n := range snap.Nodes() {
 		if g.ViolatedConstraint(new(schedule.NodeOf(n))) == "" {
 			count++
 		}
 	}
 	return count
-}
-
-// idOf converts the id of a stored object, which the store has validated.
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b)
-	return x
 }

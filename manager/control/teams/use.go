@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
@@ -84,7 +85,7 @@ func (h *holdings) use(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
 	var mounts []volumeMount
 	for _, svc := range h.services {
 		use.AddObject(0, svc.GetRemoving())
-		for c := range snap.ClaimsOwnedBy(idOf(svc.GetId())) {
+		for c := range snap.ClaimsOwnedBy(id.Of(svc.GetId())) {
 			if c.GetKind() == store.ClaimPort {
 				use.Ports++
 			}
@@ -102,7 +103,7 @@ func (h *holdings) use(snap *store.Snapshot, team *modelv1.Team) teamspec.Use {
 // possibleTasks returns the templates that the tasks of a service have or can return to without a request, and how many tasks run
 // at the same time. With only the target, an update that fails on purpose would leave many tasks with the large limits of a few.
 func possibleTasks(snap *store.Snapshot, team *modelv1.Team, svc *modelv1.Service) (templates []*modelv1.TaskTemplate, tasks uint64) {
-	x, numbers := idOf(svc.GetId()), append(lookup.TaskRevisions(snap, svc), svc.GetTarget(), svc.GetCurrent())
+	x, numbers := id.Of(svc.GetId()), append(lookup.TaskRevisions(snap, svc), svc.GetTarget(), svc.GetCurrent())
 	slices.Sort(numbers)
 	for _, number := range slices.Compact(numbers) {
 		if r := snap.Revision(x, number); r != nil {

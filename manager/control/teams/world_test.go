@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -21,7 +22,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// world is a swarm at feature level 4 with the manager dev01, the workers dev02 and dev03, and the network front.
+// world is a swarm with the manager dev01, the workers dev02 and dev03, and the network front.
 type world struct {
 	*controltest.World
 	volumes swarmtest.NodeVolumes
@@ -30,12 +31,11 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	w := &world{World: controltest.NewWorld(t, 1), volumes: swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil}}
 	w.SetCallNode(w.volumes.Call)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 4}}})
 	for n := byte(1); n <= 3; n++ {
 		if n > 1 {
 			w.Node(n, modelv1.Role_ROLE_WORKER)
 		}
-		w.describe(n, 4, nil)
+		w.describe(n, featurelevel.Floor, nil)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: swarmtest.Num(n).Bytes(), Number: uint32(n)}}})
 	}
 	w.Network("front")

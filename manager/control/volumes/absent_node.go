@@ -11,7 +11,6 @@ import (
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -24,7 +23,7 @@ import (
 // service follows it and must find its data.
 func (n newPins) addUser(snap *store.Snapshot, v *controlv1.ServiceView) (names []string) {
 	for name, m := range slotMounts(v, lookup.Slots(snap, v.GetService())) {
-		if p, asked := n[name]; asked && !p.known && !volumespec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
+		if p, asked := n[name]; asked && !p.known && !volumespec.Pins(v.GetService(), m) && !volumespec.IsOnNetwork(m) && !v.GetService().GetRemoving() {
 			p.hadData = true
 			n[name], names = p, append(names, name)
 		}
@@ -42,6 +41,18 @@ func (n newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[st
 	}
 }
 
+// addReported adds the copies that nodes have reported before they stopped answering. No service need know them any more.
+func (n newPins) addReported(snap *store.Snapshot, unanswered []id.ID) {
+	for _, node := range unanswered {
+		for name, p := range n {
+			if kind, has := snap.Node(node).GetDescription().GetUnpinnedVolumes()[name]; has && kind == "" && !slices.Contains(p.unanswered, node) {
+				p.hadData, p.unanswered = true, append(p.unanswered, node)
+				n[name] = p
+			}
+		}
+	}
+}
+
 // checkAbsentNodes returns an error if the data of a service can be on a node that has not listed its volumes. silent has the
 // reasons of those that have not answered.
 func (p newPin) checkAbsentNodes(snap *store.Snapshot, name string, found []*controlv1.VolumeView, silent []string) error {
@@ -49,8 +60,8 @@ func (p newPin) checkAbsentNodes(snap *store.Snapshot, name string, found []*con
 		return nil
 	}
 	for _, v := range found {
-		if v.GetVolume().GetName() == name && isSameHost(snap.Node(idOf(v.GetNode())), snap.Node(p.lastNode)) {
-			p.lastNode = idOf(v.GetNode())
+		if v.GetVolume().GetName() == name && isSameHost(snap.Node(id.Of(v.GetNode())), snap.Node(p.lastNode)) {
+			p.lastNode = id.Of(v.GetNode())
 		}
 	}
 	if err := p.checkFound(name, found, silent); err != nil {
@@ -85,6 +96,6 @@ func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []
 // isAmong reports whether found has the data that the service is known to have, if any.
 func (p newPin) isAmong(name string, found []*controlv1.VolumeView) bool {
 	return !p.hadData || slices.ContainsFunc(found, func(v *controlv1.VolumeView) bool {
-		return v.GetVolume().GetName() == name && (p.lastNode.IsZero() || idOf(v.GetNode()) == p.lastNode)
+		return v.GetVolume().GetName() == name && (p.lastNode.IsZero() || id.Of(v.GetNode()) == p.lastNode)
 	})
 }

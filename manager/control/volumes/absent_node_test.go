@@ -45,7 +45,7 @@ func (w searchWorld) pinAndLose() {
 	}
 	w.nodes[3] = other
 	w.MarkDown(4, w.Snapshot().Now().UnixNano())
-	w.wantPlaces("dev04?")
+	w.wantPlaces("dev04? pending") // the successor waits for the same node
 }
 
 func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
@@ -72,7 +72,7 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 				if name == "it is scaled down and up" {
 					w.wantPlaces("pending")
 				} else {
-					w.wantPlaces("dev04?")
+					w.wantPlaces("dev04? pending")
 				}
 				w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.Snapshot().Now().UnixNano()})
 				w.Pass(time.Minute)
@@ -130,7 +130,11 @@ func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := withAbsentData(t)
-				if err := pin(w); !strings.Contains(rpc.HintOf(err), "ctl volume create") || w.Snapshot().VolumeByName("data") != nil {
+				err, hint := pin(w), "ctl volume create"
+				if w.nodes[3] != nil { // the operator chooses between two copies
+					hint = "ctl volume use"
+				}
+				if !strings.Contains(rpc.HintOf(err), hint) || w.Snapshot().VolumeByName("data") != nil {
 					t.Errorf("got %v, want a refusal that leaves no pin", err)
 				}
 			})

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -34,11 +35,11 @@ func Backups(snap *store.Snapshot) map[string]*controlv1.VolumeBackup {
 		overdue := job.GetSpec().GetSchedule() == nil || servicespec.MissedRuns(job, snap.Now()) >= overdueRuns
 		wrong := slices.Concat(commands.WronglySaved(job, job.GetTarget()), commands.WronglySaved(job, run.GetRevision()))
 		found := all
-		if backupspec.HasImage(whole.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate()) {
+		if backupspec.HasImage(whole.Revision(id.Of(job.GetId()), job.GetTarget()).GetTemplate()) {
 			found = ofImage
 		}
 		for name := range names {
-			b := &controlv1.VolumeBackup{Job: snap.Service(idOf(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
+			b := &controlv1.VolumeBackup{Job: snap.Service(id.Of(job.GetId())).GetSpec().GetName(), Overdue: overdue || whole.UnpinnedAt(name) != 0}
 			if slices.Contains(wrong, name) {
 				b.Overdue = true
 			} else if at := savedAt(whole.VolumeByName(name), run, saved[name]); at != 0 {
@@ -96,7 +97,7 @@ func newerBackup(a, b *controlv1.VolumeBackup) *controlv1.VolumeBackup {
 // other volumes of its last backup that share its job and its node.
 func RestoreCommand(snap *store.Snapshot, name string) string {
 	for job := range snap.Services() {
-		hasImage := backupspec.HasImage(snap.Revision(idOf(job.GetId()), job.GetTarget()).GetTemplate())
+		hasImage := backupspec.HasImage(snap.Revision(id.Of(job.GetId()), job.GetTarget()).GetTemplate())
 		mounted := snapshotsOf(snap, job, job.GetTarget())
 		if !hasImage || !mounted[name] {
 			continue

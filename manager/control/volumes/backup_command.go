@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/skep-project/skep/internal/backupspec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -27,7 +28,7 @@ func NewCommandChecker(snap *store.Snapshot) CommandChecker {
 // The result omits the volume for which the command was written, if that is known. It also omits volumes of different tasks,
 // because each command runs in the container that writes to its volume.
 func (c CommandChecker) WronglySaved(job *modelv1.Service, revision uint64) (names []string) {
-	t := c.snap.Revision(idOf(job.GetId()), revision).GetTemplate()
+	t := c.snap.Revision(id.Of(job.GetId()), revision).GetTemplate()
 	task := backupspec.TaskOf(t)
 	if task.Action != backupspec.Save {
 		return nil

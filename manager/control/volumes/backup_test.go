@@ -33,15 +33,6 @@ func (w *restoreWorld) volume() *controlv1.VolumeView {
 	return resp.GetVolume()
 }
 
-func TestASnapshotAndARestoreNeedLevelFive(t *testing.T) {
-	t.Parallel()
-	w := volumeWorld(t, nil)
-	_, err := w.CreateService(w.Ctx(), snapshotJob("db", "data"))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 5", "")
-	_, err = w.ReplaceVolumes(w.Ctx(), &replaceRequest{})
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 5", "")
-}
-
 func TestASnapshotWaitsForAPinWithData(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/constraint"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -22,7 +23,7 @@ const maxCheckedSlots = 1000
 // pinWarnings returns a warning for each of the first pinned volumes of a service whose node violates a constraint.
 // It is no error, because the labels of the node can change, and the volume can move.
 func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
-	revision, name := snap.Revision(idOf(svc.GetId()), svc.GetTarget()), svc.GetSpec().GetName()
+	revision, name := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()), svc.GetSpec().GetName()
 	if len(revision.GetTemplate().GetPlacement().GetConstraints()) == 0 && snap.TeamOf(name) == nil {
 		return nil
 	}
@@ -37,7 +38,7 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 
 // serviceVolumes returns the pinned volumes that new tasks in the first slots of a service need, if they exist.
 func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.Volume) {
-	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	mounts := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
 	varies := slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return servicespec.HasPlaceholders(m.GetSource()) })
 	follower, checked := reconcile.NewFollower(snap, svc), 0
 	for slot := range lookup.Slots(snap, svc) {
@@ -65,7 +66,7 @@ func Conflict(snap *store.Snapshot, svc *modelv1.Service, revision uint64, v *mo
 
 // constraintAgainst returns the first constraint of a revision that the node of v violates, or "".
 func constraintAgainst(snap *store.Snapshot, svc *modelv1.Service, number uint64, v *modelv1.Volume) string {
-	service, node := idOf(svc.GetId()), snap.Node(idOf(v.GetNode()))
+	service, node := id.Of(svc.GetId()), snap.Node(id.Of(v.GetNode()))
 	g, err := schedule.GroupOf(service, snap.Revision(service, number), snap.TeamOfService(service))
 	if err != nil || node == nil { // the reason of the task names these faults
 		return ""
@@ -92,7 +93,7 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 	switch {
 	case v.GetUsed():
 	case !locatedByTasks(snap, svc)[v.GetName()].IsZero(): // the data is older than the pin
-		hint += "ctl volume create --opt pin=true --node " + display.NodeRefOf(snap, idOf(v.GetNode())) + " " + v.GetName() + ", then "
+		hint += "ctl volume create --opt pin=true --node " + display.NodeRefOf(snap, id.Of(v.GetNode())) + " " + v.GetName() + ", then "
 	default:
 		return "or end the pin, which no task has used, to start with an empty volume: ctl volume unpin " + v.GetName()
 	}
@@ -105,7 +106,7 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 // faultHint returns the next step for a pinned volume that its node does not offer. A node that does not answer
 // probably still has the data.
 func faultHint(snap *store.Snapshot, v *controlv1.VolumeView) string {
-	n, giveUp := snap.Node(idOf(v.GetNode())), "to give up its data, use: ctl volume unpin "+v.GetVolume().GetName()
+	n, giveUp := snap.Node(id.Of(v.GetNode())), "to give up its data, use: ctl volume unpin "+v.GetVolume().GetName()
 	if n == nil || v.GetFault() == missingOn(n) {
 		return giveUp
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -43,7 +42,6 @@ func TestAConstraintAgainstAPinCausesAWarning(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w, _ := pinnedWorld(t)
-			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 			w.PutVolume(91, "db-2", 1, false)
 			check := func(what string, warnings []string, err error, volume string) {
 				t.Helper()
@@ -58,7 +56,7 @@ func TestAConstraintAgainstAPinCausesAWarning(t *testing.T) {
 				}
 			}
 			req := constrainedWeb(tt.source, tt.constraint)
-			req.Spec.GetReplicated().Replicas = 2
+			req.Spec.GetReplicated().Replicas, req.Template.Container.Mounts[0].ReadOnly = 2, true
 			if tt.follows {
 				req.Template.Container.Mounts[0].VolumeOptions = nil
 			}

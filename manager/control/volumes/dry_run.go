@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -45,19 +46,24 @@ func (s *Server) NewDryRun() *DryRun {
 }
 
 // CheckAndPin does what CheckOptions and ChangeService do around a change. tx has already given svc the template next.
-func (d *DryRun) CheckAndPin(ctx context.Context, tx *store.Tx, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
+func (d *DryRun) CheckAndPin(ctx context.Context, tx *store.Tx, svc *modelv1.Service, next *modelv1.TaskTemplate, stack *controlv1.StackContext) error {
 	if err := d.server.CheckOptions(ctx, tx.Base(), svc, next); err != nil || d.server.cfg.CallNode == nil {
 		return err
 	}
-	pins, located := newPinsOf(tx.Base(), tx.Snapshot, idOf(svc.GetId()))
-	if len(pins) > 0 {
-		found, _, err := d.server.searchData(ctx, tx.Base(), pins)
-		if err != nil {
-			return err
-		}
-		if _, err := pinToData(tx, found); err != nil {
-			return err
-		}
+	pins, located := newPinsOf(tx.Base(), tx.Snapshot, id.Of(svc.GetId()))
+	if len(pins) == 0 {
+		return nil
 	}
-	return pinToTasks(tx, located)
+	pins.addGroups(pinGroups(tx.Snapshot, id.Of(svc.GetId()), stack))
+	found, _, err := d.server.searchData(ctx, tx.Base(), pins)
+	if err != nil {
+		return err
+	}
+	if _, err := pinToData(tx, found); err != nil {
+		return err
+	}
+	if err := pinToTasks(tx, located); err != nil {
+		return err
+	}
+	return pinTogether(tx, id.Of(svc.GetId()), stack)
 }

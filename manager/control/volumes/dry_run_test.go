@@ -16,7 +16,7 @@ func TestADryRunSearchesForDataOnceAndPinsNothing(t *testing.T) {
 	global := plainService("data", 0)
 	global.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 	w.WantDryRun([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("a", "twice")), swarmtest.Creation(pinnedService("b", "data")), swarmtest.Creation(global)},
-		"0 volumes: volume twice cannot be pinned: 2 nodes have data with this name: dev02, dev03; choose the node with: ctl volume create",
+		"0 volumes: volume twice cannot be pinned: 2 nodes have data with this name: dev02, dev03; compare them with",
 		"2 volumes: service db: volume data is pinned to node dev02")
 	if got := int(w.calls.Load()); got != len(w.nodes) {
 		t.Errorf("%d calls of nodes, want %d", got, len(w.nodes))

@@ -9,7 +9,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -36,7 +35,7 @@ func (w pinWorld) runBeforePin() {
 func (w pinWorld) reportData(n byte) {
 	w.Helper()
 	d := proto.CloneOf(w.Snapshot().Node(num(n)).GetDescription())
-	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.Snapshot().VolumeByName("data").GetId()}
+	d.Volumes = map[string][]byte{"data": w.Snapshot().VolumeByName("data").GetId()}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }
 
@@ -71,7 +70,6 @@ func TestAMoveLeavesNoServiceBehindThatRanBeforeThePin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.runBeforePin()
 		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 		w.wantPlaces("pending")
@@ -91,7 +89,6 @@ func TestAServiceThatRanBeforeThePinFollowsItsHostToANewNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.runBeforePin()
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.wantPlaces("dev03?")
@@ -105,7 +102,6 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(pinWorld){
 		"own data": func(w pinWorld) {
-			w.upgrade()
 			w.Create(plainService("data", 1, "node.hostname==dev01"))
 			w.wantPlaces("dev01")
 			w.pin("data")
@@ -140,13 +136,12 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 	}
 }
 
-// TestAServiceWaitsForAVolumeWhoseNodeWasRemoved has a service from before level 3.
 func TestAServiceWaitsForAVolumeWhoseNodeWasRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.pin("data")
-		w.Create(plainService("data", 1))
+		w.createOld(plainService("data", 1))
 		w.wantPlaces("dev03*")
 		if _, err := w.ReportCompromised("dev03", true); err != nil {
 			t.Fatal(err)

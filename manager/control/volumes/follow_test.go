@@ -9,7 +9,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -19,7 +18,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A pinWorld is a swarm of three ready nodes at level 2 with the reconcile loop. It needs synctest.
+// A pinWorld is a swarm of three ready nodes with the reconcile loop. It needs synctest.
 type pinWorld struct {
 	*world
 	nodes swarmtest.NodeVolumes
@@ -34,8 +33,10 @@ func newPinWorld(t *testing.T) pinWorld {
 	return w
 }
 
-func (w pinWorld) upgrade() {
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+// createOld creates a service whose mount does not wait for a pin, as versions before 0.1 have stored it.
+func (w pinWorld) createOld(req *controlv1.CreateServiceRequest) {
+	w.Helper()
+	w.EditStoredTemplate(w.Create(req), func(t *modelv1.TaskTemplate) { t.Container.Mounts[0].WaitForPin = false })
 }
 
 // pin creates a pinned volume on dev03, which is the scheduler's last choice, and returns the warnings.
@@ -57,6 +58,13 @@ func plainService(source string, replicas uint64, constraints ...string) *contro
 	req.Template.Container.Mounts[0].VolumeOptions = nil
 	req.Template.Placement = &modelv1.Placement{Constraints: constraints}
 	req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: replicas}}
+	return req
+}
+
+// cacheService returns the service db with a volume that its task leaves behind, as all tasks did before version 0.5.
+func cacheService(source string) *controlv1.CreateServiceRequest {
+	req := plainService(source, 1)
+	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "false"}
 	return req
 }
 
@@ -120,9 +128,9 @@ func (w pinWorld) removeVolume(name string) error {
 func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 	t.Parallel()
 	for name, run := range map[string]func(pinWorld){
-		"a new service, also before level 3": func(w pinWorld) {
+		"a service whose mount does not wait for a pin": func(w pinWorld) {
 			w.pin("data")
-			w.Create(plainService("data", 1))
+			w.createOld(plainService("data", 1))
 			w.wantPlaces("dev03*")
 			w.change(func(*controlv1.UpdateServiceRequest) {})
 			if got := w.View("db").GetService().GetTarget(); got != 1 {
@@ -130,13 +138,13 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			}
 		},
 		"more replicas": func(w pinWorld) {
-			w.upgrade()
 			w.pin("data")
-			w.Create(plainService("data", 2))
+			readers := plainService("data", 2)
+			readers.Template.Container.Mounts[0].ReadOnly = true
+			w.Create(readers)
 			w.wantPlaces("dev03* dev03*")
 		},
 		"a job": func(w pinWorld) {
-			w.upgrade()
 			w.pin("data")
 			req := plainService("data", 1)
 			req.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
@@ -144,7 +152,6 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantPlaces("dev03*")
 		},
 		"a mount that an update adds": func(w pinWorld) {
-			w.upgrade()
 			w.pin("data")
 			w.Create(plainService("other", 1))
 			w.wantPlaces("dev01")
@@ -152,7 +159,6 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantPlaces("dev03*")
 		},
 		"a mount that a rollback restores": func(w pinWorld) {
-			w.upgrade()
 			w.Create(plainService("data", 0))
 			w.change(func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil })
 			w.scale(1)
@@ -162,7 +168,6 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantPlaces("dev03*")
 		},
 		"the pin comes before the first task": func(w pinWorld) {
-			w.upgrade()
 			w.Create(plainService("data", 0))
 			w.pin("data")
 			w.WantRefusal(w.removeVolume("data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
@@ -170,7 +175,7 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantPlaces("dev03*")
 		},
 		"the pin takes over the data of a running task": func(w pinWorld) {
-			w.Create(plainService("data", 1))
+			w.Create(cacheService("data"))
 			w.wantPlaces("dev01")
 			w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
 			w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
@@ -185,7 +190,6 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantFinding("volume data is on dev03, which is drained", "ctl node update --availability active dev03")
 		},
 		"the slot of a new replica": func(w pinWorld) {
-			w.upgrade()
 			w.Create(plainService("data-{{.Task.Slot}}", 1))
 			w.wantPlaces("dev01")
 			w.pin("data-2")
@@ -193,7 +197,6 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.wantPlaces("dev01 dev03*")
 		},
 		"constraints that exclude the node, until the pin ends": func(w pinWorld) {
-			w.upgrade()
 			w.pin("data")
 			w.Create(plainService("data", 1, "node.hostname==dev02"))
 			w.wantPlaces("pending")
@@ -216,7 +219,6 @@ func TestAServiceWithItsOwnDataIsNotMovedToAPinnedVolume(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev01")
 		if got := w.pin("data"); len(got) != 1 || !strings.Contains(got[0], "service db keeps its own volume data on node dev01") {
@@ -236,7 +238,6 @@ func TestARollbackReturnsAServiceToItsOwnData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.Create(plainService("data", 1, "node.hostname==dev02"))
 		w.wantPlaces("dev02")
 		w.pin("data")
@@ -254,8 +255,7 @@ func TestServicesFromBeforeTheUpgradeStartBesideAPinnedVolume(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
 			w.pin("data")
-			w.Create(plainService("data", 0, constraints...))
-			w.upgrade()
+			w.createOld(plainService("data", 0, constraints...))
 			w.restart()
 			w.scale(uint64(len(strings.Fields(want))))
 			w.wantPlaces(want)

@@ -2,6 +2,7 @@ package volumes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -66,12 +67,12 @@ func newLargeSwarm(tb testing.TB, l layout, size int) *largeSwarm {
 	s.Server = volumes.New(volumes.Config{Self: num(1), DB: s.db, CallNode: s.call,
 		RecordUse: func(context.Context, rpc.Caller, *logv1.AuditEvent) error { return nil }})
 	s.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: num(200).Bytes(), Spec: &modelv1.ClusterSpec{Name: "default"}}}})
-	s.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
+	s.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Seventh}}})
 	for n := byte(1); n <= largeSwarmNodes; n++ {
 		s.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 			Id: num(n).Bytes(), Role: modelv1.Role_ROLE_WORKER, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED,
 			Spec:        &modelv1.NodeSpec{Role: modelv1.Role_ROLE_WORKER, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
-			Description: &modelv1.NodeDescription{Hostname: fmt.Sprint("dev", n), FeatureLevel: featurelevel.Fifth},
+			Description: &modelv1.NodeDescription{Hostname: fmt.Sprint("dev", n), FeatureLevel: featurelevel.Floor},
 			Status:      &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 		}}})
 	}
@@ -194,6 +195,21 @@ func (s *largeSwarm) inspect() {
 	}
 }
 
+// admit decides about the volume of a new service, and checks its writers.
+func (s *largeSwarm) admit() {
+	req := service("new", 1, "fresh")
+	svc := &modelv1.Service{Id: id.New().Bytes(), Spec: req.GetSpec(), Current: 1, Target: 1, LastRevision: 1}
+	_, err := s.db.Snapshot().Try(func(tx *store.Tx) error {
+		return errors.Join(
+			volumes.PrepareMounts(tx, volumes.ServiceChange{Service: svc, Spec: req.GetSpec(), Next: req.GetTemplate()}),
+			tx.PutRevision(&modelv1.Revision{Service: svc.GetId(), Number: 1, Template: req.GetTemplate()}), tx.PutService(svc),
+			volumes.CheckWriters(tx, swarmtest.ID(svc.GetId()), nil))
+	})
+	if err != nil || !svc.GetDefaultPins()["fresh"] {
+		s.Fatalf("got %v and the pins %v, want a default pin", err, svc.GetDefaultPins())
+	}
+}
+
 var volumeRequests = []struct {
 	name string
 	make func(*largeSwarm)
@@ -202,6 +218,7 @@ var volumeRequests = []struct {
 	{"prune", (*largeSwarm).prune},
 	{"new team", (*largeSwarm).listForTeam},
 	{"inspect", (*largeSwarm).inspect},
+	{"new service", (*largeSwarm).admit},
 }
 
 // It is not parallel, because it counts allocations.

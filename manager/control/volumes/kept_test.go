@@ -44,7 +44,8 @@ func TestAPinKeepsOnlyAReplicaThatMayStillRun(t *testing.T) {
 		"a daemon that restarts":     {create: pinned, farewell: modelv1.Farewell_FAREWELL_RESTARTING, kept: true},
 		"a host that has shut down":  {create: pinned, farewell: modelv1.Farewell_FAREWELL_HOST_DOWN},
 		"a node that has left":       {create: pinned, farewell: modelv1.Farewell_FAREWELL_LEAVING},
-		"a volume without a pin":     {create: func(w *restoreWorld) { w.Task(80, w.Create(plainService("other", 1)), 1, 3, taskstate.Running) }},
+		"a volume without a pin":     {create: func(w *restoreWorld) { w.Task(80, w.Create(plainService("other", 1)), 1, 3, taskstate.Running) }, kept: true},
+		"a cache":                    {create: func(w *restoreWorld) { w.Task(80, w.Create(cacheService("other")), 1, 3, taskstate.Running) }},
 		"a restored swarm":           {create: func(w *restoreWorld) { pinned(w); w.Settle(nil); w.Restore() }},
 		"an exclusive task": {create: func(w *restoreWorld) {
 			req := pinnedService("db", "data")
@@ -107,7 +108,6 @@ func TestAKeptTaskDoesNotCountAsRunningAndContinuesWithItsNode(t *testing.T) {
 func TestAnUpdateOfAKeptTaskWaitsForItsNodeUnlessItLeavesTheVolume(t *testing.T) {
 	t.Parallel()
 	inRestoreWorld(t, func(w *restoreWorld) {
-		w.EnableHandovers()
 		w.Create(pinnedService("db", "data"))
 		w.loseHost()
 		w.restart()
@@ -150,7 +150,7 @@ func TestTheEntryThatEndsAPinEndsTheKeptTask(t *testing.T) {
 		"unpin": {command: (*restoreWorld).unpinData, reason: "volume data was unpinned while node dev03 was down"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inUseWorld(t, func(w *restoreWorld) {
+			inRestoreWorld(t, func(w *restoreWorld) {
 				service := w.Create(pinnedService("db", "data"))
 				if tt.prepare != nil {
 					tt.prepare(w)

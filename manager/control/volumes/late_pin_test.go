@@ -28,7 +28,6 @@ func TestAPinThatIsRepeatedAfterARestoreGetsItsData(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newSearchWorld(t, nil)
-				w.upgrade()
 				w.Create(plainService("data", 1))
 				w.wantPlaces("dev01")
 				w.Restore()
@@ -49,7 +48,6 @@ func TestAPinThatIsRepeatedAfterARestoreGetsItsData(t *testing.T) {
 func TestAPinThatIsAddedAgainGetsTheDataOfTheEarlierOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.upgrade()
 		w.pin("data")
 		w.Create(plainService("data", 1, "node.hostname==dev03"))
 		w.wantPlaces("dev03*")

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -38,7 +37,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListVolumesResponse{}
-	if err := s.checkVolumes(snap); err != nil {
+	if err := s.checkVolumes(); err != nil {
 		return nil, err
 	}
 	var wanted []id.ID
@@ -47,11 +46,11 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		if err != nil {
 			return nil, err
 		}
-		wanted = append(wanted, idOf(n.GetId()))
+		wanted = append(wanted, id.Of(n.GetId()))
 	}
 	var nodes []*modelv1.Node
 	for n := range snap.Nodes() {
-		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || len(wanted) > 0 && !slices.Contains(wanted, idOf(n.GetId())) {
+		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || len(wanted) > 0 && !slices.Contains(wanted, id.Of(n.GetId())) {
 			continue
 		}
 		if len(nodes) == volumeNodes {
@@ -87,7 +86,7 @@ func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*m
 // inOrderOf returns the errors of silent nodes in the order of nodes.
 func inOrderOf(nodes []*modelv1.Node, silent map[id.ID]string) (warnings []string) {
 	for _, n := range nodes {
-		if text, found := silent[idOf(n.GetId())]; found {
+		if text, found := silent[id.Of(n.GetId())]; found {
 			warnings = append(warnings, text)
 		}
 	}
@@ -107,9 +106,10 @@ func (s *Server) listOnNodes(ctx context.Context, snap *store.Snapshot, nodes []
 	var asked sync.WaitGroup
 	for i, n := range nodes {
 		answers[i] = &dispatchv1.ListVolumesResponse{}
-		if featurelevel.OfNode(n.GetDescription()) >= featurelevel.Second { // older nodes have no volumes
+		// A node that has never reported a level has no volumes. A node below the floor can have some, so it must count as silent.
+		if n.GetDescription().GetFeatureLevel() != 0 {
 			asked.Go(func() {
-				errs[i] = s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, answers[i])
+				errs[i] = s.cfg.CallNode(ctx, id.Of(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, answers[i])
 			})
 		}
 	}
@@ -117,7 +117,7 @@ func (s *Server) listOnNodes(ctx context.Context, snap *store.Snapshot, nodes []
 	silent = make(map[id.ID]string)
 	for i, n := range nodes {
 		if errs[i] != nil && !hasLeft(n) { // no service can use the volumes of a node that has left
-			silent[idOf(n.GetId())] = errs[i].Error()
+			silent[id.Of(n.GetId())] = errs[i].Error()
 		}
 		views = append(views, nodeVolumes(snap, n, answers[i].GetVolumes(), errs[i], req.GetNames())...)
 	}
@@ -140,7 +140,7 @@ func nodeVolumes(snap *store.Snapshot, n *modelv1.Node, answer []*modelv1.NodeVo
 		listed[string(v.GetId())] = true
 		views = append(views, volumeView(snap, n, v))
 	}
-	for v := range snap.VolumesByNode(idOf(n.GetId())) {
+	for v := range snap.VolumesByNode(id.Of(n.GetId())) {
 		if listed[string(v.GetId())] || len(names) > 0 && !slices.Contains(names, v.GetName()) {
 			continue
 		}
@@ -182,7 +182,7 @@ func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *co
 // compromised.
 func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView) {
 	for v := range snap.Volumes() {
-		if snap.Node(idOf(v.GetNode())) == nil {
+		if snap.Node(id.Of(v.GetNode())) == nil {
 			views = append(views, missingVolume(snap, nil, v))
 		}
 	}
@@ -213,9 +213,13 @@ func sanitizeVolume(v *modelv1.NodeVolume) *modelv1.NodeVolume {
 		}
 		return out
 	}
+	var kept *modelv1.KeptCopy
+	if k := v.GetKept(); k != nil {
+		kept = &modelv1.KeptCopy{Service: line(k.GetService()), Slot: k.GetSlot(), Target: line(k.GetTarget()), Size: k.GetSize(), Since: k.GetSince(), Until: k.GetUntil()}
+	}
 	return &modelv1.NodeVolume{
 		Name: line(v.GetName()), Id: v.GetId(), CreatedAt: v.GetCreatedAt(), Labels: lines(v.GetLabels()), Options: lines(v.GetOptions()),
 		Path: line(v.GetPath()), Anonymous: v.GetAnonymous(), Size: v.GetSize(), Tasks: v.GetTasks(), Copy: v.GetCopy(), Unused: v.GetUnused(),
-		Origin: volumespec.ValidOrigin(v.GetOrigin()),
+		Origin: volumespec.ValidOrigin(v.GetOrigin()), Kept: kept,
 	}
 }

@@ -50,7 +50,7 @@ type volumeMove struct {
 // volume are stopping or back it up, the move does not start, and the warning of the response names what it waits for.
 func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeRequest) (*controlv1.MoveVolumeResponse, error) {
 	snap := s.snapshot()
-	if err := s.checkVolumes(snap); err != nil {
+	if err := s.checkVolumes(); err != nil {
 		return nil, err
 	}
 	if err := checkNotCluster(snap, "move", msg.GetRef(), "it follows its task; to move that: ctl service update --constraint-add node.hostname==NODE SERVICE"); err != nil {
@@ -101,7 +101,7 @@ func (m *volumeMove) begin(ctx context.Context) (started bool, err error) {
 		if err := m.check(tx.Snapshot, v); err != nil {
 			return err
 		}
-		m.volume, m.from = proto.CloneOf(v), tx.Node(idOf(v.GetNode()))
+		m.volume, m.from = proto.CloneOf(v), tx.Node(id.Of(v.GetNode()))
 		if started = !m.owns(v) || !store.IsMoving(v, tx.Now()); !started {
 			return nil
 		}
@@ -125,7 +125,7 @@ func (m *volumeMove) extend(ctx context.Context) error {
 // of the move and its end.
 func (m *volumeMove) update(ctx context.Context, change func(*store.Tx, *modelv1.Volume)) error {
 	_, err := m.cfg.DB.Update(unattributed{ctx}, nil, func(tx *store.Tx) error {
-		old := tx.Volume(idOf(m.volume.GetId()))
+		old := tx.Volume(id.Of(m.volume.GetId()))
 		v := proto.CloneOf(old)
 		if !m.isCurrent(v) {
 			return nil
@@ -164,13 +164,13 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 		return refuseMoving(snap, v)
 	case bytes.Equal(v.GetNode(), m.to.GetId()):
 		return refuse("", "volume %s is already on node %s", name, display.NodeName(m.to))
-	case snap.Node(idOf(v.GetNode())) == nil:
+	case snap.Node(id.Of(v.GetNode())) == nil:
 		return refuse("to give up its data, use: ctl volume unpin "+name, "volume %s cannot be moved: its node was removed from the swarm", name)
 	}
 	if err := cmp.Or(checkTeamNode(snap, name, m.to), checkUsers(snap, v)); err != nil {
 		return err
 	}
-	for _, n := range []*modelv1.Node{snap.Node(idOf(v.GetNode())), m.to} {
+	for _, n := range []*modelv1.Node{snap.Node(id.Of(v.GetNode())), m.to} {
 		if lookup.IsDown(n) && !m.owns(v) { // after the beginning of a move, the managers must assume that there are two copies
 			return refuse(cmp.Or(rejoinedHint(snap, v), "try again when the node is back"), "volume %s cannot be moved: node %s is down", name, display.NodeName(n))
 		}
@@ -181,7 +181,7 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 // checkUsers returns an error if a task may use v. It is a stoppingTaskError if all such tasks end without an operator.
 func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 	var stopping *store.Task
-	for t := range snap.TasksByNode(idOf(v.GetNode())) {
+	for t := range snap.TasksByNode(id.Of(v.GetNode())) {
 		switch {
 		case t.Terminal() || !mountsVolume(snap, t, v):
 		case !isMeantToStop(snap, t) && !reconcile.HasSnapshot(snap, t, v.GetName()):
@@ -190,7 +190,7 @@ func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 			stopping = t
 		}
 	}
-	switch n := snap.Node(idOf(v.GetNode())); {
+	switch n := snap.Node(id.Of(v.GetNode())); {
 	case stopping == nil:
 		return nil
 	case lookup.IsDown(n):
@@ -202,7 +202,7 @@ func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 
 // mountsVolume reports whether t, a task on the node of v, has the volume with a pin or without one.
 func mountsVolume(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return slices.Contains(t.Volumes, idOf(v.GetId())) || slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+	return slices.Contains(t.Volumes, id.Of(v.GetId())) || slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
 		return reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot).GetName() == v.GetName()
 	})
 }
@@ -228,8 +228,8 @@ func awaitTask(snap *store.Snapshot, t *store.Task) error {
 
 // refuseMoving returns the error for a volume that another command moves.
 func refuseMoving(snap *store.Snapshot, v *modelv1.Volume) error {
-	to := idOf(v.GetMove().GetTo()).Short()
-	if n := snap.Node(idOf(v.GetMove().GetTo())); n != nil {
+	to := id.Of(v.GetMove().GetTo()).Short()
+	if n := snap.Node(id.Of(v.GetMove().GetTo())); n != nil {
 		to = display.NodeName(n)
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is being moved to node %s", v.GetName(), to),
@@ -249,7 +249,7 @@ func (s silentNode) Unwrap() error { return s.error }
 
 // ask sends a request to a node.
 func (m *volumeMove) ask(ctx context.Context, n *modelv1.Node, kind dispatchv1.StreamKind, req, resp proto.Message) error {
-	err := m.cfg.CallNode(ctx, idOf(n.GetId()), kind, req, resp)
+	err := m.cfg.CallNode(ctx, id.Of(n.GetId()), kind, req, resp)
 	if err == nil || errdefs.IsAborted(err) {
 		return err
 	}
@@ -270,6 +270,7 @@ func (m *volumeMove) transfer(ctx context.Context) (copied int64, done bool, err
 		return 0, false, err
 	}
 	receive, progress := &dispatchv1.ReceiveVolumeRequest{Move: move, Volume: original, From: volumePeer(m.from), Port: port.GetPort()}, &dispatchv1.ReceiveVolumeResponse{}
+	receive.Generation = m.snapshot().Volume(id.Of(m.volume.GetId())).GetGeneration() // it does not change during the move
 	err = m.ask(ctx, m.to, dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME, receive, progress)
 	return progress.GetCopied(), progress.GetDone(), err
 }
@@ -306,7 +307,7 @@ func (m *volumeMove) original(ctx context.Context) (v *modelv1.NodeVolume, ended
 	}
 	snap := m.snapshot()
 	for _, x := range v.GetTasks() {
-		switch t := snap.Task(idOf(x)); {
+		switch t := snap.Task(id.Of(x)); {
 		case t == nil: // its container may still exist
 		case !t.Terminal():
 			return nil, nil, refuseRunning(snap, name, t)
@@ -351,7 +352,7 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 
 // finish pins the volume to the new node and deletes the original.
 func (m *volumeMove) finish(ctx context.Context) (warnings []string, err error) {
-	find := func(*store.Snapshot) (id.ID, error) { return idOf(m.volume.GetId()), nil }
+	find := func(*store.Snapshot) (id.ID, error) { return id.Of(m.volume.GetId()), nil }
 	_, err = request.Change(ctx, m.cfg.DB, m.msg, find, func(tx *store.Tx, x id.ID) error {
 		v := proto.CloneOf(tx.Volume(x))
 		if !m.isCurrent(v) || !store.IsMoving(v, tx.Now()) || len(v.GetAlsoOn()) > 0 {
@@ -402,7 +403,7 @@ func (m *volumeMove) removeCopy(ctx context.Context, n *modelv1.Node, v *modelv1
 	if found, err := m.copyOn(ctx, n, v); err != nil || found == nil {
 		return err
 	}
-	_, err := m.RemoveVolume(ctx, &controlv1.RemoveVolumeRequest{RequestId: m.msg.GetRequestId(), Ref: idOf(n.GetId()).String() + "/" + v.GetName()})
+	_, err := m.RemoveVolume(ctx, &controlv1.RemoveVolumeRequest{RequestId: m.msg.GetRequestId(), Ref: id.Of(n.GetId()).String() + "/" + v.GetName()})
 	return err
 }
 
@@ -410,7 +411,7 @@ func (m *volumeMove) removeCopy(ctx context.Context, n *modelv1.Node, v *modelv1
 // error if the volume is being moved to this node, or has been since v was read.
 func (s *Server) endMoveTo(ctx context.Context, v *controlv1.VolumeView) error {
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		pinned := proto.CloneOf(tx.Volume(idOf(v.GetVolume().GetId())))
+		pinned := proto.CloneOf(tx.Volume(id.Of(v.GetVolume().GetId())))
 		switch {
 		case pinned == nil:
 			return nil

@@ -40,7 +40,7 @@ func newMoveWorld(t *testing.T) *moveWorld {
 	w.SetCallNode(w.call)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
-			Hostname: "dev01", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
+			Hostname: "dev01", FeatureLevel: featurelevel.Floor, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
 	created, err := w.CreateService(w.Ctx(), pinnedService("sql", "db"))
 	if err != nil {
 		t.Fatal(err)
@@ -227,7 +227,7 @@ func TestAMoveLeavesACopyWithTheSameIDOnAThirdNode(t *testing.T) {
 	w.nodes[3] = []*modelv1.NodeVolume{{Name: "db", Id: v.GetId()}}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}},
 		&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(3).Bytes(), Description: &modelv1.NodeDescription{
-			Hostname: "dev03", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": v.GetId()}}}}})
+			Hostname: "dev03", FeatureLevel: featurelevel.Floor, Volumes: map[string][]byte{"db": v.GetId()}}}}})
 	request := newRequestID()
 	for range 2 { // the second attempt stands for a lost answer
 		if resp, err := w.move(request, "dev02"); err != nil || !resp.GetDone() || len(w.nodes[1]) != 0 || len(w.nodes[3]) != 1 {
@@ -357,7 +357,7 @@ func TestAMoveOntoAnOldCopyNamesItsRemoval(t *testing.T) {
 	t.Parallel()
 	w := newMoveWorld(t)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
-		Hostname: "dev02", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(80).Bytes()}}}}})
+		Hostname: "dev02", FeatureLevel: featurelevel.Floor, Volumes: map[string][]byte{"db": num(80).Bytes()}}}}})
 	w.receiveErr = rpc.Errorf(errdefs.ErrAborted, "the node already has another volume db")
 	_, err := w.move(newRequestID(), "dev02")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "already has another volume db", "ctl volume rm dev02/db")

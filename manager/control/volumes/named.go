@@ -52,7 +52,7 @@ func (s sortedNames) mountsOf(snap *store.Snapshot, svc *modelv1.Service) (mount
 	if svc.GetRemoving() {
 		return nil
 	}
-	for _, m := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
+	for _, m := range snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
 		if featurelevel.IsVolume(m) && len(s.candidates(m.GetSource(), "{{")) > 0 {
 			mounts = append(mounts, m)
 		}
@@ -67,7 +67,7 @@ func addNamingServices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 	for _, v := range views {
 		// The former copy of a pinned volume needs no service, because prune keeps it.
 		if name := v.GetVolume().GetName(); len(v.GetVolume().GetId()) == 0 || !isPinnedElsewhere(snap, v.GetNode(), name) {
-			byName[name], nodes[idOf(v.GetNode())] = append(byName[name], v), true
+			byName[name], nodes[id.Of(v.GetNode())] = append(byName[name], v), true
 		}
 	}
 	names := sortedNames(slices.Sorted(maps.Keys(byName)))
@@ -75,7 +75,7 @@ func addNamingServices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 	add := func(svc *modelv1.Service, pattern string, on id.ID) {
 		for _, name := range names.candidates(pattern, slotMark) {
 			for _, v := range byName[name] {
-				if node := idOf(v.GetNode()); (on.IsZero() || on == node) && matchesVolume(pattern, name, node) {
+				if node := id.Of(v.GetNode()); (on.IsZero() || on == node) && matchesVolume(pattern, name, node) {
 					addService(v, svc.GetSpec().GetName())
 				}
 			}
@@ -135,5 +135,5 @@ func slotIn(pattern, name string) (slot string, found bool) {
 // choose this node.
 func isPinnedElsewhere(snap *store.Snapshot, node []byte, name string) bool {
 	pinned := snap.VolumeByName(name)
-	return pinned != nil && !bytes.Equal(pinned.GetNode(), node) && !mayChoose(snap, pinned, snap.Node(idOf(node)))
+	return pinned != nil && !bytes.Equal(pinned.GetNode(), node) && !mayChoose(snap, pinned, snap.Node(id.Of(node)))
 }

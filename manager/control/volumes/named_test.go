@@ -69,7 +69,6 @@ func TestTheOldCopyOfAVolumeThatIsPinnedElsewhereCanBeRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.Create(pinnedDB())
 		w.wantPlaces("dev01*")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.Snapshot().VolumeByName("data").GetId(), Tasks: w.tasksOn(1)}}
@@ -93,7 +92,7 @@ func TestTheOldCopyOfAnOrdinaryVolumeCanBeRemovedOnceItsSlotRunsElsewhere(t *tes
 		w := newPinWorld(t)
 		w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
 		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_PAUSE)
-		w.Create(plainService("data", 1))
+		w.Create(cacheService("data"))
 		w.wantPlaces("dev01")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Tasks: w.tasksOn(1)}}
 		w.WantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
@@ -144,7 +143,6 @@ func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newSearchWorld(t, nil)
-				w.upgrade()
 				start(w)
 				w.wantPlaces("dev01*")
 				w.unpin()

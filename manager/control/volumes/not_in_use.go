@@ -13,16 +13,18 @@ import (
 )
 
 // addNotInUse gives a fault to each pinned volume that has its data, but is not the copy in use: a restored swarm has found
-// another copy too, or a service runs on another copy.
+// another copy too, the data is older, or a service runs on another copy.
 func addNotInUse(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 	bypassed := Bypassed(snap)
-	isMember := func(node []byte) bool { return snap.Node(idOf(node)) != nil }
+	isMember := func(node []byte) bool { return snap.Node(id.Of(node)) != nil }
 	for _, view := range views {
 		name := view.GetVolume().GetName()
 		switch b, isBypassed := bypassed[name]; {
 		case !view.GetPinned() || view.GetFault() != "":
 		case slices.ContainsFunc(snap.VolumeByName(name).GetAlsoOn(), isMember):
 			view.Fault = "another node also has data; choose a copy with: " + phrase.PinCommand(name)
+		case snap.VolumeByName(name).GetOlder():
+			view.Fault = olderFault(snap, snap.VolumeByName(name))
 		case isBypassed:
 			service := b.Service
 			view.Fault = fmt.Sprintf("%s; see: ctl explain %s", b, service)
@@ -46,7 +48,7 @@ func Bypassed(snap *store.Snapshot) map[string]Bypass {
 			continue
 		}
 		var tasks []*store.Task
-		for t := range snap.TasksByService(idOf(svc.GetId())) {
+		for t := range snap.TasksByService(id.Of(svc.GetId())) {
 			if !t.HoldsReplica() {
 				continue
 			}
@@ -59,6 +61,6 @@ func Bypassed(snap *store.Snapshot) map[string]Bypass {
 			bypassed[o.Pinned.GetName()] = Bypass{svc.GetSpec().GetName(), display.NodeNameOf(snap, o.Tasks[0].Node)}
 		}
 	}
-	maps.DeleteFunc(bypassed, func(name string, _ Bypass) bool { return used[idOf(snap.VolumeByName(name).GetId())] })
+	maps.DeleteFunc(bypassed, func(name string, _ Bypass) bool { return used[id.Of(snap.VolumeByName(name).GetId())] })
 	return bypassed
 }

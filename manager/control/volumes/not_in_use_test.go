@@ -6,9 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 func TestAPinnedVolumeIsNotShownAsInUseWhileItsServiceRunsOnAnotherCopy(t *testing.T) {
@@ -23,7 +21,6 @@ func TestAPinnedVolumeIsNotShownAsInUseWhileItsServiceRunsOnAnotherCopy(t *testi
 			}
 			return resp.GetVolume().GetFault()
 		}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev01")
 		w.pin("data")

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -42,7 +43,7 @@ func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 	w := newMoveWorld(t)
 	w.Node(4, modelv1.Role_ROLE_WORKER)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
-		Hostname: "dev02", FeatureLevel: 2, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
+		Hostname: "dev02", FeatureLevel: featurelevel.Floor, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
 	w.MarkDown(4, 1)
 	resp, err := w.move(newRequestID(), "dev02")
 	if err != nil || !resp.GetDone() {
@@ -79,7 +80,6 @@ func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
 	for _, scale := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
-			w.upgrade()
 			w.runBeforePin()
 			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.wantPlaces("dev03?")
@@ -110,7 +110,6 @@ func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
 func TestAMoveAgainstAConstraintLetsTheServiceWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.upgrade()
 		w.Create(plainService("data", 1, "node.hostname==dev03"))
 		w.wantPlaces("dev03")
 		w.pin("data")
@@ -134,7 +133,6 @@ func TestAMoveAgainstAConstraintLetsTheServiceWait(t *testing.T) {
 func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.upgrade()
 		w.runBeforePin()
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.wantPlaces("dev03?")

@@ -21,9 +21,9 @@ import (
 // checkChangedOptions has the agents check the volume options that next sets or changes. A volume that exists
 // keeps its options, so a task could otherwise get other data than its service describes. Unchanged options stay as
 // they are: tasks of services that older versions created must still start. The caller owns next.
-func checkChangedOptions(level uint32, next, running *modelv1.TaskTemplate) {
+func checkChangedOptions(next, running *modelv1.TaskTemplate) {
 	for _, m := range next.GetContainer().GetMounts() {
-		m.CheckOptions = level >= featurelevel.Third && featurelevel.IsVolume(m) && m.GetSource() != "" && len(volumespec.DriverOptions(m)) > 0
+		m.CheckOptions = featurelevel.IsVolume(m) && m.GetSource() != "" && len(volumespec.DriverOptions(m)) > 0
 		for _, old := range running.GetContainer().GetMounts() {
 			if old.GetSource() == m.GetSource() && maps.Equal(volumespec.DriverOptions(old), volumespec.DriverOptions(m)) {
 				m.CheckOptions = old.GetCheckOptions()
@@ -56,19 +56,19 @@ func visibleOptions(m *modelv1.Mount) map[string]string {
 // update would stop a task for a successor that its node rejects. It asks the nodes of the service's tasks and of
 // pinned volumes; the other nodes, and those that do not answer, check the options when they get a task.
 func (s *Server) CheckOptions(ctx context.Context, snap *store.Snapshot, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
-	running := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
+	running := snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()
 	mounts := newOptions(next, running)
 	if len(mounts) == 0 || s.cfg.CallNode == nil {
 		return nil
 	}
 	req, asked := &dispatchv1.ListVolumesRequest{}, make(map[id.ID]bool)
 	for _, m := range mounts {
-		req.Names, asked[idOf(snap.VolumeByName(m.GetSource()).GetNode())] = append(req.Names, m.GetSource()), true
+		req.Names, asked[id.Of(snap.VolumeByName(m.GetSource()).GetNode())] = append(req.Names, m.GetSource()), true
 	}
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
+	for t := range snap.TasksByService(id.Of(svc.GetId())) {
 		asked[t.Node] = true
 	}
-	nodes := slices.DeleteFunc(slices.Collect(snap.Nodes()), func(n *modelv1.Node) bool { return !asked[idOf(n.GetId())] })
+	nodes := slices.DeleteFunc(slices.Collect(snap.Nodes()), func(n *modelv1.Node) bool { return !asked[id.Of(n.GetId())] })
 	found, _ := s.volumesOf(ctx, snap, nodes[:min(len(nodes), volumeNodes)], req)
 	return refuseOtherOptions(svc.GetSpec().GetName(), mounts, found)
 }

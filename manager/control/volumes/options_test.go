@@ -5,27 +5,24 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree updates a service as clients do: they send the template
+// TestAgentsCheckOnlyNewOrChangedOptions updates a service as clients do: they send the template
 // that they have read, with a change.
-func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
+func TestAgentsCheckOnlyNewOrChangedOptions(t *testing.T) {
 	t.Parallel()
-	w := volumeWorld(t, nil) // at level 2
+	w := volumeWorld(t, nil)
 	directory := func(path string) []*modelv1.Mount {
 		return []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data",
 			VolumeOptions: map[string]string{"type": "none", "o": "bind", "device": path}}}
 	}
 	req := web()
 	req.Template.Container.Mounts = directory("/srv/one")
-	w.Create(req)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+	w.EditStoredTemplate(w.Create(req), func(t *modelv1.TaskTemplate) { t.Container.Mounts[0].CheckOptions = false })
 	for _, tt := range []struct {
 		name     string
 		change   func(*modelv1.ContainerSpec)
@@ -107,12 +104,11 @@ func TestARollbackIsRefusedIfTheNodeWouldRejectItsVolumeOptions(t *testing.T) {
 			t.Parallel()
 			onNode := &modelv1.NodeVolume{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: true, Tasks: [][]byte{num(91).Bytes()}}
 			w := volumeWorld(t, swarmtest.NodeVolumes{1: {onNode}})
-			if tt.checked {
-				w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
-			}
 			req := pinnedService("db", "data")
 			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
-			w.Task(91, w.Create(req), 1, 1, taskstate.Running)
+			db := w.Create(req)
+			w.EditStoredTemplate(db, func(t *modelv1.TaskTemplate) { t.Container.Mounts[0].CheckOptions = tt.checked })
+			w.Task(91, db, 1, 1, taskstate.Running)
 			if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 				req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/two")
 			}); err != nil {

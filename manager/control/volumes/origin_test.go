@@ -33,7 +33,7 @@ func (w *restoreWorld) wantOrigin(want *modelv1.VolumeOrigin) {
 
 func TestTheOriginFollowsItsDataThroughChoicesAndPins(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.Store.Observe(w.Events)
 		origin, start := w.origin("a", time.Hour), w.Snapshot().Index()
 		w.mustReplace(from(origin))
@@ -56,7 +56,7 @@ func TestTheOriginFollowsItsDataThroughChoicesAndPins(t *testing.T) {
 
 func TestAnEarlierRestoreOfTheSameBackupDoesNotCountForALaterOne(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		origin, first := from(w.origin("a", time.Hour)), newRequestID()
 		for range 2 {
 			w.mustReplace(origin, func(r *replaceRequest) { r.RequestId = first })
@@ -69,7 +69,7 @@ func TestAnEarlierRestoreOfTheSameBackupDoesNotCountForALaterOne(t *testing.T) {
 
 func TestTheOriginIsShownIfTheNodeLacksItOrIsSilent(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		origin := w.origin("a", time.Hour)
 		w.mustReplace(from(origin))
 		w.copyOn(2, "data").Origin = nil // as with version 0.3
@@ -79,22 +79,9 @@ func TestTheOriginIsShownIfTheNodeLacksItOrIsSilent(t *testing.T) {
 	})
 }
 
-func TestTheStateHasNoOriginBelowLevelSix(t *testing.T) {
-	t.Parallel()
-	inRestoreWorld(t, func(w *restoreWorld) {
-		w.mustReplace(from(w.origin("a", time.Hour)))
-		w.wantOrigin(nil)
-		w.unpin()
-		w.copyOn(2, "data").Origin = w.origin("a", time.Hour)
-		if err := w.createPin("dev02"); err != nil || w.Snapshot().VolumeByName("data").GetOrigin() != nil {
-			w.Errorf("got %v, %v; want a pin without an origin", w.Snapshot().VolumeByName("data"), err)
-		}
-	})
-}
-
 func TestAnOriginThatNamesNoBackupIsNeitherStoredNorShown(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		_, err := w.replace(from(w.origin("x", 0)))
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "64 hexadecimal digits", "")
 		w.copyOn(2, "restored").Origin = w.origin("x", 0)
@@ -113,7 +100,7 @@ func (w *restoreWorld) wantAge(want time.Duration) {
 
 func TestTheBackupOfAVolumeIsTheLastOneOfTheDataInUse(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		const week = 7 * 24 * time.Hour
 		writer := plainService("data", 0)
 		writer.Spec.Name = "sql"

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -36,7 +37,7 @@ func isSameHost(n, old *modelv1.Node) bool {
 // succeedsNodeOf reports whether n is the host with the data of v as a new node. Before the first task of a pin, no id is
 // beside the data, so the name of the host must do.
 func succeedsNodeOf(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) bool {
-	old := snap.Node(idOf(v.GetNode()))
+	old := snap.Node(id.Of(v.GetNode()))
 	return succeeds(n, old, v.GetName(), v.GetId()) || !v.GetUsed() && isSameHost(n, old)
 }
 
@@ -53,7 +54,7 @@ func (s *Server) mergeVolumeCopies(ctx context.Context) error {
 			continue
 		}
 		_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-			merged := withoutFormerNodes(tx.Snapshot, tx.Volume(idOf(v.GetId())))
+			merged := withoutFormerNodes(tx.Snapshot, tx.Volume(id.Of(v.GetId())))
 			if merged == nil {
 				return nil
 			}
@@ -70,17 +71,17 @@ func withoutFormerNodes(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Volume
 		return nil
 	}
 	successor := func(old, data []byte) int {
-		return slices.IndexFunc(v.GetAlsoOn(), func(x []byte) bool { return succeeds(snap.Node(idOf(x)), snap.Node(idOf(old)), v.GetName(), data) })
+		return slices.IndexFunc(v.GetAlsoOn(), func(x []byte) bool { return succeeds(snap.Node(id.Of(x)), snap.Node(id.Of(old)), v.GetName(), data) })
 	}
 	merged := proto.CloneOf(v)
 	if i := successor(v.GetNode(), v.GetId()); i >= 0 {
 		merged.Node, merged.Move = v.GetAlsoOn()[i], nil
 	}
 	merged.AlsoOn = slices.DeleteFunc(merged.GetAlsoOn(), func(x []byte) bool {
-		data := snap.Node(idOf(x)).GetDescription().GetVolumes()[v.GetName()]
+		data := snap.Node(id.Of(x)).GetDescription().GetVolumes()[v.GetName()]
 		return bytes.Equal(x, merged.GetNode()) || successor(x, data) >= 0
 	})
-	if len(merged.GetAlsoOn()) == len(v.GetAlsoOn()) || snap.Node(idOf(merged.GetNode())) == nil {
+	if len(merged.GetAlsoOn()) == len(v.GetAlsoOn()) || snap.Node(id.Of(merged.GetNode())) == nil {
 		return nil
 	}
 	return merged
@@ -106,7 +107,7 @@ func hasOtherCopy(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool
 func repinCommand(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) string {
 	ref := display.NodeRef(n)
 	if len(lookup.LiveNodesNamed(snap, ref)) > 1 {
-		ref = idOf(n.GetId()).String()
+		ref = id.Of(n.GetId()).String()
 	}
 	return fmt.Sprintf("ctl volume create --opt pin=true --node %s %s", ref, v.GetName())
 }
@@ -120,13 +121,17 @@ func rejoinedHint(snap *store.Snapshot, v *modelv1.Volume) string {
 	return fmt.Sprintf("a ready node with the same host name has volume %s; pin it there first: %s", v.GetName(), command)
 }
 
-// CheckNodeRemoval returns an error if a node has the data of pinned volumes. ref names the node in the error.
-func CheckNodeRemoval(snap *store.Snapshot, node id.ID, ref string) error {
-	names := volumesOn(snap, node)
-	if len(names) == 0 {
-		return nil
+// CheckNodeRemoval returns an error if a node has the data of pinned volumes. force gives up only the data that replicas
+// have in other volumes. ref names the node in the error.
+func CheckNodeRemoval(snap *store.Snapshot, node id.ID, ref string, force bool) error {
+	if names := volumesOn(snap, node); len(names) > 0 {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)), keepDataHint(snap, names))
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)), keepDataHint(snap, names))
+	if names := reconcile.DataOn(snap, node); len(names) > 0 && !force {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of replicas in %s", ref, volumeNames(firstOf(names))),
+			"to let them start on other nodes without that data: ctl node rm --force "+ref)
+	}
+	return nil
 }
 
 // keepDataHint returns the next step for a node that cannot be removed because of the pinned volumes with these names.

@@ -23,7 +23,7 @@ func (w *world) joinAs(n byte, host string, x id.ID) {
 	w.Helper()
 	w.Node(n, modelv1.Role_ROLE_WORKER)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: &modelv1.NodeDescription{
-		Hostname: host, FeatureLevel: featurelevel.Second, WireguardKey: []byte{n}, History: w.Snapshot().Cluster().GetHistory(), Volumes: map[string][]byte{"data": x.Bytes()},
+		Hostname: host, FeatureLevel: featurelevel.Floor, WireguardKey: []byte{n}, History: w.Snapshot().Cluster().GetHistory(), Volumes: map[string][]byte{"data": x.Bytes()},
 	}}}})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -24,7 +25,7 @@ const removalTime = 30 * time.Second
 
 // KeepVolumes corrects the records of pinned volumes that no request will change. The leader calls it.
 func (s *Server) KeepVolumes(ctx context.Context) error {
-	return errors.Join(s.mergeVolumeCopies(ctx), s.endVolumeRemovals(ctx), s.finishReplacements(ctx))
+	return errors.Join(s.mergeVolumeCopies(ctx), s.endVolumeRemovals(ctx), s.finishReplacements(ctx), s.decideOlderPins(ctx))
 }
 
 // endVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.
@@ -37,7 +38,7 @@ func (s *Server) endVolumeRemovals(ctx context.Context) error {
 	snap := s.snapshot()
 	var due []*modelv1.Volume
 	for v := range snap.Volumes() {
-		if v.GetRemoving() && lookup.IsReady(snap.Node(idOf(v.GetNode()))) && snap.Now().UnixNano()-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
+		if v.GetRemoving() && lookup.IsReady(snap.Node(id.Of(v.GetNode()))) && snap.Now().UnixNano()-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
 			due = append(due, v)
 		}
 	}
@@ -58,7 +59,7 @@ func (s *Server) endVolumeRemoval(ctx context.Context, v *modelv1.Volume) error 
 	}
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
 		switch {
-		case tx.Volume(idOf(v.GetId())).GetMeta().GetVersion() != v.GetMeta().GetVersion():
+		case tx.Volume(id.Of(v.GetId())).GetMeta().GetVersion() != v.GetMeta().GetVersion():
 			return nil
 		case !exists:
 			return tx.Delete(store.KindVolume, v.GetId())
@@ -75,7 +76,7 @@ func (s *Server) nodeHasData(ctx context.Context, v *modelv1.Volume) (exists, an
 	ctx, stop := context.WithTimeout(ctx, volumeTimeout)
 	defer stop()
 	req, resp := &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, &dispatchv1.ListVolumesResponse{}
-	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
+	err := s.cfg.CallNode(ctx, id.Of(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
 	return slices.ContainsFunc(resp.GetVolumes(), func(found *modelv1.NodeVolume) bool {
 		return bytes.Equal(found.GetId(), v.GetId()) || !v.GetUsed() && len(found.GetId()) == 0 // the first task writes the id
 	}), err == nil
@@ -86,7 +87,7 @@ func (s *Server) deleteVolume(ctx context.Context, snap *store.Snapshot, v *cont
 	name := v.GetVolume().GetName()
 	ended := slices.DeleteFunc(slices.Clone(v.GetVolume().GetTasks()), func(task []byte) bool { return isLive(snap, task) })
 	req := &dispatchv1.RemoveVolumeRequest{Name: name, Ended: ended, Copy: v.GetVolume().GetCopy()}
-	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME, req, &dispatchv1.RemoveVolumeResponse{})
+	err := s.cfg.CallNode(ctx, id.Of(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME, req, &dispatchv1.RemoveVolumeResponse{})
 	switch {
 	case errdefs.IsFailedPrecondition(err) && v.GetPinned(): // the node has refused, or is down
 		return errors.Join(err, s.keepVolume(ctx, name))

@@ -13,7 +13,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -57,9 +56,6 @@ type replacement struct {
 // ReplaceVolumes gives pinned volumes the names of others, whose data stays.
 func (s *Server) ReplaceVolumes(ctx context.Context, msg *controlv1.ReplaceVolumesRequest) (*controlv1.ReplaceVolumesResponse, error) {
 	snap := s.snapshot()
-	if has := snap.FeatureLevel(); has < featurelevel.Fifth {
-		return nil, request.RefuseLevel("the restore of a volume needs", featurelevel.Fifth, has)
-	}
 	if msg.GetOrigin() != nil && volumespec.ValidOrigin(msg.GetOrigin()) == nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "restore volumes: want 64 hexadecimal digits as the id of the backup")
 	}
@@ -137,7 +133,7 @@ func (r *replacement) begin(ctx context.Context, snap *store.Snapshot, names []s
 	if r.msg.GetDryRun() {
 		return kept, nil
 	}
-	first := func(*store.Snapshot) (id.ID, error) { return idOf(planned[0].GetId()), nil }
+	first := func(*store.Snapshot) (id.ID, error) { return id.Of(planned[0].GetId()), nil }
 	_, err = request.Change(ctx, r.cfg.DB, r.called, first, func(tx *store.Tx, _ id.ID) error {
 		err := r.check(tx.Snapshot, names)
 		for _, v := range planned {
@@ -155,26 +151,18 @@ func (r *replacement) plan(snap *store.Snapshot, name string) *modelv1.Volume {
 	sourceName := r.msg.GetSources()[name]
 	old, source := snap.VolumeByName(name), snap.VolumeByName(sourceName)
 	if r.isChoice {
-		known := snap.Volume(idOf(r.chosen.GetId()))
+		known := snap.Volume(id.Of(r.chosen.GetId()))
 		source = &modelv1.Volume{Id: r.chosen.GetId(), Labels: r.chosen.GetLabels(), Origin: cmp.Or(r.chosen.GetOrigin(), known.GetOrigin())}
 	}
 	v := &modelv1.Volume{
 		Name: name, Labels: cmp.Or(old, source).GetLabels(), Node: r.node.GetId(), Used: true, Moved: true, Confirmed: true,
-		Origin:      storedOrigin(snap, cmp.Or(r.msg.GetOrigin(), source.GetOrigin())),
+		Origin:      volumespec.ValidOrigin(cmp.Or(r.msg.GetOrigin(), source.GetOrigin())),
 		Replacement: &modelv1.VolumeReplacement{Source: sourceName, KeepAs: r.keptName(snap, name), FormerNode: old.GetNode(), Chosen: r.isChoice},
 	}
 	if !r.msg.GetDryRun() {
 		v.Id = source.GetId()
 	}
 	return v
-}
-
-// storedOrigin returns what a record may store of an origin, which can be nil.
-func storedOrigin(snap *store.Snapshot, o *modelv1.VolumeOrigin) *modelv1.VolumeOrigin {
-	if snap.FeatureLevel() < featurelevel.Sixth {
-		return nil
-	}
-	return volumespec.ValidOrigin(o)
 }
 
 // keptName returns the name for the former data of a volume. It belongs to the same team. If a replacement in the same second has
@@ -201,7 +189,7 @@ func recordReplacement(tx *store.Tx, v *modelv1.Volume) error {
 	if err := cmp.Or(endFormerUsers(tx, v.GetName()), deleteUnused(tx, tx.VolumeByName(v.GetName()))); err != nil {
 		return err
 	}
-	if err := cmp.Or(deleteUnused(tx, tx.Volume(idOf(v.GetId()))), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v)); err != nil {
+	if err := cmp.Or(deleteUnused(tx, tx.Volume(id.Of(v.GetId()))), tx.ClearUnpinned(v.GetName()), tx.PutVolume(v)); err != nil {
 		return err
 	}
 	return teams.Admit(tx, "volume", v.GetName())
@@ -212,7 +200,7 @@ func deleteUnused(tx *store.Tx, v *modelv1.Volume) error {
 	if v == nil {
 		return nil
 	}
-	if !isSilent(tx.Snapshot, tx.Node(idOf(v.GetNode()))) {
+	if !isSilent(tx.Snapshot, tx.Node(id.Of(v.GetNode()))) {
 		v = proto.CloneOf(v)
 		v.Removing = true // the store refuses this mark while a task has the volume
 		if err := tx.PutVolume(v); err != nil {
@@ -244,15 +232,15 @@ func (r *replacement) finish(ctx context.Context) (kept []string, err error) {
 
 // formerData returns the volumes with the data that v replaces, as NODE/NAME. keeps is the answer of the node of v.
 func formerData(snap *store.Snapshot, v *modelv1.Volume, keeps bool) (refs []string) {
-	if n := snap.Node(idOf(v.GetReplacement().GetFormerNode())); n != nil && !bytes.Equal(n.GetId(), v.GetNode()) {
+	if n := snap.Node(id.Of(v.GetReplacement().GetFormerNode())); n != nil && !bytes.Equal(n.GetId(), v.GetNode()) {
 		ref := display.NodeRef(n)
 		if slices.ContainsFunc(lookup.LiveNodesNamed(snap, ref), func(other *modelv1.Node) bool { return other != n }) {
-			ref = idOf(n.GetId()).String() // the name means another node, which can be the one with the restored data
+			ref = id.Of(n.GetId()).String() // the name means another node, which can be the one with the restored data
 		}
 		refs = append(refs, ref+"/"+v.GetName())
 	}
 	if keeps {
-		refs = append(refs, display.NodeRefOf(snap, idOf(v.GetNode()))+"/"+v.GetReplacement().GetKeepAs())
+		refs = append(refs, display.NodeRefOf(snap, id.Of(v.GetNode()))+"/"+v.GetReplacement().GetKeepAs())
 	}
 	return refs
 }
@@ -265,7 +253,7 @@ func (s *Server) askRename(ctx context.Context, v *modelv1.Volume, prepare bool)
 	req := &dispatchv1.RenameVolumeRequest{
 		Id: v.GetId(), Name: v.GetName(), Source: names.GetSource(), KeepAs: names.GetKeepAs(), Prepare: prepare, Origin: v.GetOrigin(),
 	}
-	switch err = s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME, req, resp); {
+	switch err = s.cfg.CallNode(ctx, id.Of(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_RENAME_VOLUME, req, resp); {
 	case errdefs.IsAborted(err):
 		words, hint := ofRestore, "fix that on the node; the managers then continue"
 		if names.GetChosen() {
@@ -287,7 +275,7 @@ func (s *Server) rename(ctx context.Context, v *modelv1.Volume) (keeps bool, err
 		return false, err
 	}
 	_, err = s.cfg.DB.Update(unattributed{ctx}, nil, func(tx *store.Tx) error {
-		stored := proto.CloneOf(tx.Volume(idOf(v.GetId())))
+		stored := proto.CloneOf(tx.Volume(id.Of(v.GetId())))
 		if !proto.Equal(stored.GetReplacement(), v.GetReplacement()) {
 			return nil
 		}
@@ -301,7 +289,7 @@ func (s *Server) rename(ctx context.Context, v *modelv1.Volume) (keeps bool, err
 func (s *Server) finishReplacements(ctx context.Context) error {
 	snap := s.snapshot()
 	due := slices.DeleteFunc(slices.Collect(snap.Volumes()), func(v *modelv1.Volume) bool {
-		return !store.AwaitsRename(v) || !lookup.IsReady(snap.Node(idOf(v.GetNode())))
+		return !store.AwaitsRename(v) || !lookup.IsReady(snap.Node(id.Of(v.GetNode())))
 	})
 	errs := make([]error, len(due))
 	var asked sync.WaitGroup

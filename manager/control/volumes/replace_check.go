@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -56,7 +57,7 @@ func (r *replacement) resolve(ctx context.Context, snap *store.Snapshot) (err er
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "want 1 to %d volumes, and at most as many hosts that are off", maxReplaced)
 	}
 	r.names = slices.Sorted(maps.Keys(r.msg.GetSources()))
-	if err := cmp.Or(r.checkVolumes(snap), r.checkNames(snap)); err != nil {
+	if err := cmp.Or(r.checkVolumes(), r.checkNames(snap)); err != nil {
 		return err
 	}
 	if r.node, err = lookup.LiveNode(ctx, snap, r.cfg.Self, r.msg.GetNode()); err != nil {
@@ -71,7 +72,7 @@ func (s *Server) findHosts(ctx context.Context, snap *store.Snapshot, refs []str
 	found, names := make(map[id.ID]bool), make(map[string]bool)
 	for n := range snap.Nodes() {
 		if name := display.NodeName(n); slices.Contains(refs, name) {
-			found[idOf(n.GetId())], names[name] = true, true
+			found[id.Of(n.GetId())], names[name] = true, true
 		}
 	}
 	for _, ref := range refs {
@@ -82,7 +83,7 @@ func (s *Server) findHosts(ctx context.Context, snap *store.Snapshot, refs []str
 		if err != nil {
 			return nil, err
 		}
-		found[idOf(n.GetId())] = true
+		found[id.Of(n.GetId())] = true
 	}
 	return found, nil
 }
@@ -172,7 +173,7 @@ func (r *replacement) checkSource(snap *store.Snapshot, name string) error {
 	case v == nil:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", source), `"ctl volume ls" lists them`)
 	case !bytes.Equal(v.GetNode(), r.node.GetId()):
-		return r.refuse(name, "use --to "+display.NodeRefOf(snap, idOf(v.GetNode())), "volume %s is on node %s", source, volumeNode(snap, v))
+		return r.refuse(name, "use --to "+display.NodeRefOf(snap, id.Of(v.GetNode())), "volume %s is on node %s", source, volumeNode(snap, v))
 	case store.IsMoving(v, snap.Now()):
 		return refuseMoving(snap, v)
 	case !v.GetUsed(), v.GetRemoving(), store.AwaitsRename(v):
@@ -184,19 +185,37 @@ func (r *replacement) checkSource(snap *store.Snapshot, name string) error {
 // warnings names the services that will not start with the volumes by themselves.
 func (r *replacement) warnings(snap *store.Snapshot) (warnings []string) {
 	for _, name := range r.names {
-		for svc := range mountsOf(snap, name) {
+		for svc, m := range mountsOf(snap, name) {
 			service := svc.GetSpec().GetName()
 			if c := constraintAgainst(snap, svc, svc.GetTarget(), &modelv1.Volume{Node: r.node.GetId()}); c != "" {
 				warnings = append(warnings, fmt.Sprintf("service %s cannot run on node %s, which does not satisfy the constraint %s; remove it with: %s",
 					service, display.NodeName(r.node), c, constraintRemoval(snap, service, c)))
 			}
 			if lookup.SlotCount(svc) == 0 {
-				warnings = append(warnings, fmt.Sprintf("service %s has 0 replicas; start it afterwards with: ctl service scale %[1]s=REPLICAS", service))
+				warnings = append(warnings, r.startAdvice(snap, svc, m))
 			}
 		}
 	}
 	slices.Sort(warnings)
 	return firstOf(slices.Compact(warnings))
+}
+
+// startAdvice tells how to start a service with 0 replicas. It does not advise that while the mount m has volumes of other slots that
+// are not replaced: a member of a database cluster would copy their data over the restored data.
+func (r *replacement) startAdvice(snap *store.Snapshot, svc *modelv1.Service, m *modelv1.Mount) string {
+	pattern, _ := placeholder.VolumeName(m, svc, anySlot) // mountsOf has matched it
+	var others []string
+	for v := range snap.Volumes() {
+		if matchesVolume(pattern, v.GetName(), id.ID{}) && !v.GetRemoving() && !slices.Contains(r.names, v.GetName()) {
+			others = append(others, v.GetName())
+		}
+	}
+	if len(others) == 0 {
+		return fmt.Sprintf("service %s has 0 replicas; start it afterwards with: ctl service scale %[1]s=REPLICAS", svc.GetSpec().GetName())
+	}
+	slices.Sort(others)
+	return fmt.Sprintf("service %s has 0 replicas, and this command does not change the volumes of its other slots: %s; "+
+		"if the replicas copy data from each other, restore or empty those volumes before you start the service", svc.GetSpec().GetName(), strings.Join(firstOf(others), ", "))
 }
 
 // mountsOf walks the services that would follow a pin of the name in some slot, each with its mount.
@@ -214,7 +233,7 @@ func mountsOf(snap *store.Snapshot, name string) iter.Seq2[*modelv1.Service, *mo
 
 // mountsInAnySlot returns the mounts with which a service would follow a pin of the name, also in a slot that it does not have now.
 func mountsInAnySlot(snap *store.Snapshot, svc *modelv1.Service, name string) (mounts []*modelv1.Mount) {
-	if servicemode.HasNodeSlots(svc.GetSpec()) || !mayMount(snap, idOf(svc.GetId()), name) {
+	if servicemode.HasNodeSlots(svc.GetSpec()) || !mayMount(snap, id.Of(svc.GetId()), name) {
 		return nil
 	}
 	for _, m := range withTemplate(snap, svc).GetTemplate().GetContainer().GetMounts() {

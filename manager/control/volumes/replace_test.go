@@ -25,19 +25,16 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A restoreWorld is a swarm at level 5. The data 90 on dev03 is the volume data, and 91 on dev02 is the volume restored.
+// A restoreWorld is a swarm with two volumes. The data 90 on dev03 is the volume data, and 91 on dev02 is the volume restored.
 type restoreWorld struct {
 	pinWorld
 	// step runs before and after each request to rename. Its error is the answer.
 	step func() error
-	// level is the feature level that the nodes report.
-	level uint32
 }
 
 func inRestoreWorld(t *testing.T, f func(*restoreWorld)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &restoreWorld{pinWorld: newPinWorld(t), step: func() error { return nil }, level: featurelevel.Fifth}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
+		w := &restoreWorld{pinWorld: newPinWorld(t), step: func() error { return nil }}
 		w.SetCallNode(w.call)
 		w.report(1)
 		w.add(90, "data", 3)
@@ -58,7 +55,7 @@ func (w *restoreWorld) add(x byte, name string, n byte) {
 func (w *restoreWorld) report(n byte) {
 	before := w.Raft.Before
 	w.Raft.Before = nil
-	d := &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), FeatureLevel: w.level, WireguardKey: []byte{n}, Volumes: map[string][]byte{}}
+	d := &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), FeatureLevel: featurelevel.Floor, WireguardKey: []byte{n}, Volumes: map[string][]byte{}}
 	for _, v := range w.nodes[n] {
 		d.Volumes[v.GetName()] = v.GetId()
 	}
@@ -176,7 +173,7 @@ func TestAServiceStartsWithTheRestoredVolumeOfALostHost(t *testing.T) {
 					}
 					w.wantPlaces("dev02*")
 				}
-				if err := volumes.CheckNodeRemoval(w.Snapshot(), num(3), "dev03"); err != nil {
+				if err := volumes.CheckNodeRemoval(w.Snapshot(), num(3), "dev03", false); err != nil {
 					w.Error(err)
 				}
 				w.report(3)
@@ -215,6 +212,24 @@ func TestARestoreOnTheSameNodeNeedsAStoppedServiceAndKeepsItsData(t *testing.T) 
 		}
 		w.scale(1)
 		w.wantPlaces("dev03*")
+	})
+}
+
+func TestARestoreAdvisesNoStartWhileOtherSlotsKeepTheirData(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		w.add(92, "db-1", 2)
+		w.add(93, "db-2", 2)
+		w.Create(plainService("db-{{.Task.Slot}}", 0))
+		warnings := func(sources map[string]string) string {
+			return fmt.Sprint(w.mustReplace(dryRun, func(r *replaceRequest) { r.Sources = sources }).GetWarnings())
+		}
+		if got := warnings(map[string]string{"db-1": "restored"}); strings.Contains(got, "scale") || !strings.Contains(got, "other slots: db-2; ") {
+			w.Errorf("one of two volumes: got %s, want the other volume and no advice to scale", got)
+		}
+		if got := warnings(map[string]string{"db-1": "restored", "db-2": "second"}); !strings.Contains(got, "scale db=REPLICAS") {
+			w.Errorf("both volumes: got %s, want the advice to scale", got)
+		}
 	})
 }
 

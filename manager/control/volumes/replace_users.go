@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -30,7 +31,7 @@ func (r *replacement) checkUsers(snap *store.Snapshot, names []string) (awaited 
 	}
 	for t := range snap.Whole().Tasks() {
 		for name, m := range liveMounts(snap.Whole(), t, used) {
-			if !slices.Contains(names, name) && t.Node != idOf(r.node.GetId()) { // another node has its own volume with the name of a source
+			if !slices.Contains(names, name) && t.Node != id.Of(r.node.GetId()) { // another node has its own volume with the name of a source
 				continue
 			}
 			err := r.checkUser(snap, t, name, m)
@@ -68,7 +69,7 @@ func liveMounts(snap *store.Snapshot, t *store.Task, names []string) iter.Seq2[s
 // checkUser returns an error if t, whose mount m has the volume with the name, prevents or delays the replacement.
 func (r *replacement) checkUser(snap *store.Snapshot, t *store.Task, name string, m *modelv1.Mount) error {
 	ends, hidden := isMeantToStop(snap.Whole(), t) || volumespec.IsSnapshot(m), snap.Task(t.ID) == nil
-	onTarget := t.Node == idOf(r.node.GetId())
+	onTarget := t.Node == id.Of(r.node.GetId())
 	switch {
 	case t.Slot == 0 && !onTarget: // a global service has a volume of its own on each node
 		return nil
@@ -104,7 +105,7 @@ func (r *replacement) checkSilentUser(snap *store.Snapshot, t *store.Task, name 
 // checkServices returns an error if a service could not use the restored volume, or may use the former one with a task that
 // a restored state lacks.
 func (r *replacement) checkServices(snap *store.Snapshot, name string) error {
-	n := snap.Node(idOf(snap.VolumeByName(name).GetNode()))
+	n := snap.Node(id.Of(snap.VolumeByName(name).GetNode()))
 	unreported := n != nil && snap.AwaitsVolumes(n) && !r.isOff(snap, n)
 	for svc, m := range mountsOf(snap.Whole(), name) {
 		switch {
@@ -135,7 +136,7 @@ func keepsOwnVolume(snap *store.Snapshot, svc *modelv1.Service, name string) boo
 
 func (w wording) refuseOwnVolume(snap *store.Snapshot, name string, svc *modelv1.Service) error {
 	user := "a service outside of the team"
-	if snap.Service(idOf(svc.GetId())) != nil {
+	if snap.Service(id.Of(svc.GetId())) != nil {
 		user = "service " + svc.GetSpec().GetName()
 	}
 	return w.refuse(name, w.underOtherName+", or give that service a volume with another name",
@@ -149,7 +150,7 @@ func isSilent(snap *store.Snapshot, n *modelv1.Node) bool {
 
 // isOff reports whether the caller or the node itself has stated that n runs no containers.
 func (r *replacement) isOff(snap *store.Snapshot, n *modelv1.Node) bool {
-	return r.off[idOf(n.GetId())] || hasLeft(n) && !snap.AwaitsVolumes(n)
+	return r.off[id.Of(n.GetId())] || hasLeft(n) && !snap.AwaitsVolumes(n)
 }
 
 func (w wording) refuseSilent(name string, n *modelv1.Node) error {

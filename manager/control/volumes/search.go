@@ -61,15 +61,18 @@ type newPin struct {
 // ChangeService is [request.Change] for a request that creates or updates a service. The same transaction pins the new pinned
 // volumes of the service to the nodes that have their data. The warnings are about these volumes.
 func (s *Server) ChangeService(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
-	revised := false
+	revised, left := false, []string(nil)
 	a, aboutData, err := s.changeAndPin(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		err := fn(tx, x)
 		revised = tx.Service(x).GetTarget() != tx.Base().Service(x).GetTarget()
+		if err == nil && revised {
+			left = leftPinWarnings(tx.Base(), tx.Snapshot, x)
+		}
 		return err
 	})
 	snap := s.snapshot() // it shows which of the new pins have data, which decides the hints
 	if svc := snap.Service(a.Object); err == nil && revised && svc != nil {
-		aboutData = slices.Concat(pinWarnings(snap, svc), unpinnedWarnings(snap, svc), aboutData)
+		aboutData = slices.Concat(pinWarnings(snap, svc), separateVolumeWarnings(snap, svc), unpinnedWarnings(snap, svc), left, aboutData)
 	}
 	return a, aboutData, err
 }
@@ -78,12 +81,14 @@ func (s *Server) ChangeService(ctx context.Context, msg request.Message, prepare
 func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
 	var service id.ID
 	var pins, located newPins
+	stack := stackOf(msg)
 	a, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		if err := fn(tx, x); err != nil || s.cfg.CallNode == nil {
 			return err
 		}
 		service = x
 		if pins, located = newPinsOf(tx.Base(), tx.Snapshot, x); len(pins) > 0 {
+			pins.addGroups(pinGroups(tx.Snapshot, x, stack))
 			return errSearchFirst
 		}
 		return nil
@@ -103,12 +108,25 @@ func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare 
 		if err := pinToTasks(tx, located); err != nil {
 			return err
 		}
-		return fn(tx, x)
+		if err := fn(tx, x); err != nil {
+			return err
+		}
+		return pinTogether(tx, x, stack)
 	})
 	if err != nil || a.Repeated {
 		return a, nil, err
 	}
 	return a, append(warnings, s.markPinned(ctx, pinned)...), nil
+}
+
+// stackOf returns the context of a request that is a part of a deployment, or nil.
+func stackOf(msg request.Message) *controlv1.StackContext {
+	if r, ok := msg.(interface {
+		GetStack() *controlv1.StackContext
+	}); ok {
+		return r.GetStack()
+	}
+	return nil
 }
 
 // newPinsOf returns the volumes that a change of a service pins. The located ones are those whose data the slots of the service know.
@@ -140,7 +158,7 @@ func pinToTasks(tx *store.Tx, located newPins) (err error) {
 	for _, name := range slices.Sorted(maps.Keys(located)) {
 		if p := located[name]; tx.VolumeByName(name) == nil {
 			v := &modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.located.Bytes()}
-			if earlier := tx.Node(p.located).GetDescription().GetVolumes()[name]; !idOf(earlier).IsZero() { // the node accepts no other id
+			if earlier := tx.Node(p.located).GetDescription().GetVolumes()[name]; !id.Of(earlier).IsZero() { // the node accepts no other id
 				v.Id, v.Used = earlier, true
 			}
 			err = errors.Join(err, tx.PutVolume(v))
@@ -151,22 +169,22 @@ func pinToTasks(tx *store.Tx, located newPins) (err error) {
 
 // withTemplate returns a view that has only a service and its template. svc can be nil.
 func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.ServiceView {
-	return &controlv1.ServiceView{Service: svc, Template: snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()}
+	return &controlv1.ServiceView{Service: svc, Template: snap.Revision(id.Of(svc.GetId()), svc.GetTarget()).GetTemplate()}
 }
 
 // pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already.
 func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPins {
 	pins, had, grows := make(newPins), make(map[string]bool), lookup.SlotCount(next.GetService()) > lookup.SlotCount(old.GetService())
-	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {
+	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool { return volumespec.Pins(next.GetService(), m) }) {
 		return pins
 	}
 	for name, m := range slotMounts(old, lookup.Slots(snap, next.GetService())) {
-		had[name] = had[name] || volumespec.IsPinned(m)
+		had[name] = had[name] || volumespec.Pins(old.GetService(), m)
 	}
 	for name, m := range slotMounts(next, lookup.Slots(snap, next.GetService())) {
-		if volumespec.IsPinned(m) && (!had[name] || grows) {
+		if volumespec.Pins(next.GetService(), m) && (!had[name] || grows) {
 			pinned, mounted := had[name]
-			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !reconcile.IsShared(m), labels: m.GetVolumeLabels()}
+			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !volumespec.IsOnNetwork(m), labels: m.GetVolumeLabels()}
 		}
 	}
 	return pins
@@ -195,7 +213,7 @@ func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[stri
 // locatedByTasks returns the node with the data of each volume that a service uses without a pin, by the name of the volume.
 func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]id.ID {
 	nodes := make(map[string]id.ID)
-	for name, copies := range reconcile.UnpinnedCopies(snap, idOf(svc.GetId())) {
+	for name, copies := range reconcile.UnpinnedCopies(snap, id.Of(svc.GetId())) {
 		data, _ := copies.Locate()
 		nodes[name] = data.Node
 	}
@@ -215,9 +233,10 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 			pins.addLastNodes(snap, used, locatedByTasks(snap, svc))
 		}
 		if len(unanswered) > 0 {
-			pins.addUnanswered(reconcile.UnpinnedCopies(snap, idOf(svc.GetId())), unanswered)
+			pins.addUnanswered(reconcile.UnpinnedCopies(snap, id.Of(svc.GetId())), unanswered)
 		}
 	}
+	pins.addReported(snap, unanswered)
 	if found, warnings, err = chooseData(snap, pins, views); err != nil {
 		return nil, nil, err
 	}
@@ -238,9 +257,9 @@ func (s *Server) askNodes(ctx context.Context, snap *store.Snapshot, req *dispat
 	views, errs := s.listOnNodes(ctx, snap, nodes, req)
 	addUsers(snap, views...)
 	for _, old := range nodes {
-		_, isSilent := errs[idOf(old.GetId())]
+		_, isSilent := errs[id.Of(old.GetId())]
 		if (isSilent || hasLeft(old)) && !slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
-			unanswered = append(unanswered, idOf(old.GetId()))
+			unanswered = append(unanswered, id.Of(old.GetId()))
 		}
 	}
 	left := absentHosts(snap, hasLeft, "has left the swarm") // it can join again
@@ -320,7 +339,7 @@ func refuseSeveralCopies(snap *store.Snapshot, name string, copies []*controlv1.
 	}
 	slices.Sort(nodes)
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
-		"choose the node with: "+phrase.PinCommand(name)+"; then repeat this command")
+		`compare them with "ctl volume ls --size", choose one with "`+UseCommand("NODE", name)+`", and repeat this command`)
 }
 
 // pinToData pins the volumes in found to their nodes, and returns the new records. Data that was pinned before keeps its id.
@@ -331,7 +350,7 @@ func pinToData(tx *store.Tx, found []*controlv1.VolumeView) (pinned []*modelv1.V
 		if tx.VolumeByName(data.GetName()) != nil { // another request was faster
 			continue
 		}
-		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true, Origin: storedOrigin(tx.Snapshot, data.GetOrigin())}
+		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true, Origin: volumespec.ValidOrigin(data.GetOrigin())}
 		if len(v.GetId()) == 0 {
 			v.Id, v.Used = id.New().Bytes(), false
 		}
@@ -368,11 +387,11 @@ func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
 		return nil
 	}
 	req, resp := &dispatchv1.CreateVolumeRequest{Name: v.GetName(), Id: v.GetId()}, &dispatchv1.CreateVolumeResponse{}
-	if err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
+	if err := s.cfg.CallNode(ctx, id.Of(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
 		return err
 	}
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		stored := tx.Volume(idOf(v.GetId()))
+		stored := tx.Volume(id.Of(v.GetId()))
 		if stored == nil || stored.GetUsed() || !bytes.Equal(resp.GetVolume().GetId(), v.GetId()) {
 			return nil
 		}
@@ -385,13 +404,13 @@ func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
 
 // markOlderData is markData if the node of v has data that is older than the pin, and has no id yet. v can be nil.
 func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *modelv1.Volume) error {
-	if v == nil || v.GetUsed() || v.GetRemoving() || !lookup.IsReady(snap.Node(idOf(v.GetNode()))) {
+	if v == nil || v.GetUsed() || v.GetRemoving() || !lookup.IsReady(snap.Node(id.Of(v.GetNode()))) {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, volumeTimeout)
 	defer stop()
 	req, resp := &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, &dispatchv1.ListVolumesResponse{}
-	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
+	err := s.cfg.CallNode(ctx, id.Of(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
 	if err != nil || !slices.ContainsFunc(resp.GetVolumes(), func(data *modelv1.NodeVolume) bool { return len(data.GetId()) == 0 }) {
 		return err
 	}
@@ -411,7 +430,7 @@ func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *c
 	if v := snap.VolumeByName(msg.GetName()); v != nil {
 		answered, _ := request.IsAnswered(ctx, snap, msg) // pinVolume refuses an invalid request
 		confirms := (snap.UnpinnedAt(v.GetName()) != 0 || v.GetConfirmed()) && len(v.GetAlsoOn()) == 0
-		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && (answered || confirms) {
+		if chosen := snap.Node(id.Of(v.GetNode())); chosen != nil && (answered || confirms) {
 			n = chosen // by an earlier attempt of this request, or by a service
 		}
 		return n, nil, nil
@@ -424,5 +443,5 @@ func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *c
 	if err != nil || len(found) == 0 {
 		return n, warnings, err
 	}
-	return snap.Node(idOf(found[0].GetNode())), append(warnings, pinnedToData(msg.GetName(), found[0].GetNodeName())), nil
+	return snap.Node(id.Of(found[0].GetNode())), append(warnings, pinnedToData(msg.GetName(), found[0].GetNodeName())), nil
 }

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -28,15 +27,9 @@ type copyWorld struct {
 	disks swarmtest.NodeVolumes
 }
 
-func newCopyWorld(t *testing.T, level uint32) copyWorld {
+func newCopyWorld(t *testing.T) copyWorld {
 	w := copyWorld{newSearchWorld(t, nil), swarmtest.NodeVolumes{}}
-	for n := range byte(3) {
-		d := proto.CloneOf(w.Snapshot().Node(num(n + 1)).GetDescription())
-		d.FeatureLevel = level
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n + 1).Bytes(), Description: d}}})
-	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
-	w.Create(plainService("data", 1))
+	w.Create(cacheService("data"))
 	w.run(taskstate.Running)
 	return w
 }
@@ -76,29 +69,27 @@ func (w copyWorld) loseFirstNode() {
 
 func TestAPinDoesNotTakeTheEmptyCopyOfAReplacement(t *testing.T) {
 	t.Parallel()
-	for _, level := range []uint32{featurelevel.Fifth, featurelevel.Sixth} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newCopyWorld(t, level)
-			w.loseFirstNode()
-			const hint = "ctl volume create --opt pin=true --node NODE data"
-			w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev01 (does not answer), dev02", hint)
-			w.powerOn(1)
-			w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev01, dev02", hint)
-			if err := w.createPin("dev01"); err != nil {
-				t.Fatal(err)
-			}
-			w.change(addPin)
-			w.run(taskstate.Running)
-			w.wantPlaces("dev01*")
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newCopyWorld(t)
+		w.loseFirstNode()
+		hint := volumes.UseCommand("NODE", "data")
+		w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev01 (does not answer), dev02", hint)
+		w.powerOn(1)
+		w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev01, dev02", hint)
+		if err := w.createPin("dev01"); err != nil {
+			t.Fatal(err)
+		}
+		w.change(addPin)
+		w.run(taskstate.Running)
+		w.wantPlaces("dev01*")
+	})
 }
 
 func TestAServiceWithoutTheOptionFollowsTheCopyThatAnOperatorChooses(t *testing.T) {
 	t.Parallel()
 	for _, node := range []string{"dev01", "dev02"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newCopyWorld(t, featurelevel.Sixth)
+			w := newCopyWorld(t)
 			w.loseFirstNode()
 			w.powerOn(1)
 			if err := w.createPin(node); err != nil {
@@ -121,7 +112,7 @@ func TestACopyThatAnOperatorHasGivenUpDoesNotPreventAPin(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newCopyWorld(t, featurelevel.Sixth)
+				w := newCopyWorld(t)
 				w.loseFirstNode()
 				giveUp(w)
 				w.change(addPin)
@@ -132,14 +123,13 @@ func TestACopyThatAnOperatorHasGivenUpDoesNotPreventAPin(t *testing.T) {
 }
 
 // TestAPinNeverChoosesBetweenTwoCopies adds the pin after a random history. Only a copy on a node that is down can be missed,
-// and at feature level 6 only if the slot was removed meanwhile.
+// and only if the slot was removed meanwhile.
 func TestAPinNeverChoosesBetweenTwoCopies(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				level := []uint32{featurelevel.Third, featurelevel.Fifth, featurelevel.Sixth}[seed%3]
-				w, rng, remembers := newCopyWorld(t, level), rand.New(rand.NewPCG(seed, 0)), level == featurelevel.Sixth
+				w, rng, remembers := newCopyWorld(t), rand.New(rand.NewPCG(seed, 0)), true
 				for range rng.IntN(12) {
 					switch n := byte(1 + rng.IntN(3)); rng.IntN(8) {
 					case 0, 1, 2:

@@ -140,7 +140,7 @@ func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
 				resp, err := send(w)
 				w.wantPin("data", tt.node)
 				if tt.refusal != "" {
-					w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume create --opt pin=true --node NODE data")
+					w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume use NODE/data")
 					return
 				}
 				if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, tt.warning) {
@@ -176,7 +176,7 @@ func TestOnlyANewPinAsksTheNodes(t *testing.T) {
 	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}})
 	w.Task(91, w.Create(plainService("data", 1)), 1, 2, taskstate.Running)
 	// The slot does not know the copy on dev03, as after scaling to 0 and back.
-	w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
+	w.WantRefusal(w.Update("db", addPin), errdefs.IsFailedPrecondition, "dev02, dev03", "ctl volume use NODE/data")
 	if err := w.createPin("dev02"); err != nil {
 		t.Fatal(err)
 	}
@@ -223,12 +223,14 @@ func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 		"another service": func(w searchWorld) error {
 			w.Task(91, w.Create(plainService("data", 1)), 1, 3, taskstate.Running)
 			backup := plainService("data", 1)
-			backup.Spec.Name = "backup"
+			backup.Spec.Name, backup.Template.Container.Args = "backup", nil
 			w.Task(92, w.Create(backup), 1, 2, taskstate.Running)
 			return w.Update("backup", addPin)
 		},
 		"another replica": func(w searchWorld) error {
-			db := w.Create(plainService("data", 2))
+			readers := plainService("data", 2)
+			readers.Template.Container.Mounts[0].ReadOnly = true
+			db := w.Create(readers)
 			w.Task(91, db, 1, 3, taskstate.Running)
 			w.Task(92, db, 2, 2, taskstate.Running)
 			return w.Update("db", addPin)
@@ -244,7 +246,7 @@ func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}})
-			w.WantRefusal(pin(w), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev02, dev03", "--node NODE data")
+			w.WantRefusal(pin(w), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev02, dev03", "ctl volume use NODE/data")
 		})
 	}
 }

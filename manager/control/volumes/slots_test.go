@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -53,12 +54,11 @@ func TestOnlyTheVolumesOfExistingSlotsAreInUse(t *testing.T) {
 // the test clears IgnoresStops. kind is "option pin", "pinned without the option" or "no pin".
 func twoSlots(t *testing.T, kind string) pinWorld {
 	w, req := newPinWorld(t), plainService("db-{{.Task.Slot}}", 2, "node.hostname==dev01")
-	w.upgrade()
 	w.nodes[1] = []*modelv1.NodeVolume{{Name: "db-1"}, {Name: "db-2"}}
 	places := "dev01 dev01"
 	if kind != "no pin" {
 		places = "dev01* dev01*"
-		d := &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: 3, WireguardKey: []byte{1}, Volumes: map[string][]byte{}}
+		d := &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: featurelevel.Floor, WireguardKey: []byte{1}, Volumes: map[string][]byte{}}
 		for i, v := range w.nodes[1] {
 			v.Id = num(byte(91 + i)).Bytes()
 			d.Volumes[v.GetName()] = v.GetId()

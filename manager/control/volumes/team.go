@@ -49,7 +49,7 @@ func defaultNode(snap *store.Snapshot, volume string, called *modelv1.Node) *mod
 	if checkTeamNode(snap, volume, called) == nil {
 		return called
 	}
-	if n := snap.Node(idOf(snap.VolumeByName(volume).GetNode())); n != nil {
+	if n := snap.Node(id.Of(snap.VolumeByName(volume).GetNode())); n != nil {
 		return n
 	}
 	for n := range snap.Nodes() {

@@ -10,17 +10,16 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// The node with the data joins later than one lease after the restore, so the task of the backup has started empty elsewhere.
-func TestARepeatedPinDoesNotTakeTheVolumeOfAReplacementAfterARestore(t *testing.T) {
+// The node with the data joins later than one lease after the restore, and another node has got a copy meanwhile.
+func TestARepeatedPinDoesNotTakeTheCopyOfAnotherNodeAfterARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := withAbsentData(t)
 		w.nodes[3] = nil
-		w.upgrade()
 		w.Restore()
 		w.rejoin(id.ID{}, 1, 2, 3)
 		w.MarkDown(4, w.Snapshot().Now().UnixNano())
 		w.Pass(time.Minute)
-		w.wantPlaces("dev01")
+		w.wantPlaces("pending")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data"}}
 		refusal := w.Update("db", addPin)
 		w.Settle(nil)

@@ -8,21 +8,18 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// withJob runs f in a swarm at level 5, with the request for a job db that mounts the volume data.
+// withJob runs f in a swarm, with the request for a job db that mounts the volume data.
 func withJob(t *testing.T, f func(searchWorld, *controlv1.CreateServiceRequest)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		job := plainService("data", 1)
 		job.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
 		f(w, job)
@@ -199,7 +196,7 @@ func TestAMarkWithoutJobsIsMentionedBeforeItStopsALaterBackup(t *testing.T) {
 func TestAJobWaitsAfterTheUnpinOfAPinOnOlderData(t *testing.T) {
 	withJob(t, func(w searchWorld, job *controlv1.CreateServiceRequest) {
 		postgres := plainService("data", 1)
-		postgres.Spec.Name = "postgres"
+		postgres.Spec.Name, postgres.Template.Container.Args = "postgres", nil
 		w.Task(91, w.Create(postgres), 1, 3, taskstate.Running)
 		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		delete(w.nodes, 3)

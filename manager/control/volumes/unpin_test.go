@@ -6,12 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -30,7 +28,6 @@ func TestUnpinNamesTheServicesThatGetNoNewPin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.upgrade()
 		w.pin("data")
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
@@ -51,7 +48,6 @@ func TestAServiceWithoutTheOptionFollowsTheNewPinAfterTheLossOfItsNode(t *testin
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.upgrade()
 		w.pin("data")
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
@@ -117,7 +113,6 @@ func TestAJobWaitsForTheNextPin(t *testing.T) {
 	for _, options := range []map[string]string{nil, {"pin": "true"}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newSearchWorld(t, nil)
-			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 			w.pin("data")
 			job := plainService("data", 1)
 			job.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
@@ -163,7 +158,6 @@ func TestAJobWaitsUntilAnOperatorConfirmsThePinThatAServiceHasSet(t *testing.T) 
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fifth}}})
 		w.pin("data")
 		w.Create(pinnedService("postgres", "data"))
 		job := plainService("data", 1)

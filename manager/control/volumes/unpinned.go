@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -27,7 +26,7 @@ func AwaitingPin(snap *store.Snapshot, svc *modelv1.Service) (names []string) {
 		if present[name] == nil && lookup.SlotCount(svc) > 0 {
 			continue
 		}
-		expectsPin := func(m *modelv1.Mount) bool { return volumespec.IsPinned(m) || len(waitingJobs(snap, name)) > 0 }
+		expectsPin := func(m *modelv1.Mount) bool { return volumespec.Pins(svc, m) || len(waitingJobs(snap, name)) > 0 }
 		if slices.ContainsFunc(mountsInAnySlot(snap, svc, name), expectsPin) {
 			names = append(names, name)
 		}
@@ -41,13 +40,10 @@ func emptyPinWarnings(snap *store.Snapshot, v *modelv1.NodeVolume, n *modelv1.No
 		return nil
 	}
 	return []string{fmt.Sprintf(`volume %s is now empty, because node %s had no copy; to choose one that "ctl volume ls --size" lists: %s`,
-		v.GetName(), display.NodeName(n), UseCommand(snap, "NODE", v.GetName()))}
+		v.GetName(), display.NodeName(n), UseCommand("NODE", v.GetName()))}
 }
 
 // UseCommand returns the command with which an operator chooses the copy of a volume on the node with a ref.
-func UseCommand(snap *store.Snapshot, ref, name string) string {
-	if snap.FeatureLevel() < featurelevel.Sixth {
-		return fmt.Sprintf("ctl volume unpin %s; ctl volume create --opt pin=true --node %s %[1]s", name, ref)
-	}
+func UseCommand(ref, name string) string {
 	return "ctl volume use " + ref + "/" + name
 }

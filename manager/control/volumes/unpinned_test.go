@@ -34,8 +34,8 @@ func TestExplainLeadsFromAForgottenPinToTheFormerData(t *testing.T) {
 		wantAdvice("then: ctl volume create --opt pin=true --node NODE data")
 		w.scale(1)
 		w.wantPlaces("dev01*")
-		wantAdvice("then: ctl volume unpin data; ctl volume create --opt pin=true --node NODE data")
-		w.WantRefusal(w.createPin("dev03"), errdefs.IsAlreadyExists, "pinned to node dev01", "ctl volume unpin data")
+		wantAdvice("then: ctl volume use NODE/data")
+		w.WantRefusal(w.createPin("dev03"), errdefs.IsAlreadyExists, "pinned to node dev01", "ctl volume use dev03/data")
 
 		w.scale(0)
 		w.unpin()
@@ -169,9 +169,9 @@ func TestAnUndoOnANodeWithoutACopyWarns(t *testing.T) {
 	}
 }
 
-func TestFromLevelSixTheAdviceForAnotherCopyIsOneCommand(t *testing.T) {
+func TestTheAdviceForAnotherCopyIsOneCommand(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.WantRefusal(w.createPin("dev01"), errdefs.IsAlreadyExists, "pinned to node dev03", "ctl volume use dev01/data")
 		w.Create(pinnedService("db", "data"))
 		w.scale(0)

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/phrase"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -65,7 +66,7 @@ func (s *Server) findUnused(ctx context.Context, ref string) (*store.Snapshot, *
 
 // awaitsName reports whether v is the source of a replacement that its node has not finished. It is the data in use already.
 func awaitsName(snap *store.Snapshot, v *controlv1.VolumeView) bool {
-	pinned := snap.Volume(idOf(v.GetVolume().GetId()))
+	pinned := snap.Volume(id.Of(v.GetVolume().GetId()))
 	return store.AwaitsRename(pinned) && bytes.Equal(pinned.GetNode(), v.GetNode())
 }
 
@@ -76,7 +77,7 @@ func isSameCopy(a, b *controlv1.VolumeView) bool {
 }
 
 func isLive(snap *store.Snapshot, task []byte) bool {
-	t := snap.Task(idOf(task))
+	t := snap.Task(id.Of(task))
 	return t != nil && !t.Terminal()
 }
 
@@ -87,12 +88,12 @@ func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) erro
 	if len(v.GetServices()) == 0 {
 		return nil
 	}
-	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
+	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(id.Of(v.GetNode())))
 	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
 		return refuseUsedVolume(snap, ref, v)
 	}
 	awaited := proto.CloneOf(v.GetVolume())
-	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
+	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(id.Of(task))) })
 	rest := &controlv1.VolumeView{Volume: awaited, Node: v.GetNode()}
 	addUsers(snap, rest)
 	waiting := waitingJobs(snap, name)
@@ -151,7 +152,7 @@ func isLeaving(snap *store.Snapshot, svc *modelv1.Service, v *controlv1.VolumeVi
 		return false
 	}
 	replicated, hasTask := svc.GetSpec().GetReplicated(), false
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
+	for t := range snap.TasksByService(id.Of(svc.GetId())) {
 		if t.Terminal() || !hasVolume(t, v.GetVolume()) {
 			continue
 		}
@@ -165,5 +166,5 @@ func isLeaving(snap *store.Snapshot, svc *modelv1.Service, v *controlv1.VolumeVi
 
 // hasVolume reports whether the managers have given v to t, or the node of v lists t.
 func hasVolume(t *store.Task, v *modelv1.NodeVolume) bool {
-	return slices.Contains(t.Volumes, idOf(v.GetId())) || slices.ContainsFunc(v.GetTasks(), func(task []byte) bool { return idOf(task) == t.ID })
+	return slices.Contains(t.Volumes, id.Of(v.GetId())) || slices.ContainsFunc(v.GetTasks(), func(task []byte) bool { return id.Of(task) == t.ID })
 }

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/backupspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
@@ -25,9 +24,6 @@ import (
 // UseVolume pins a copy that a node has under a name. It is a replacement whose source need not be pinned, and can have the name already.
 func (s *Server) UseVolume(ctx context.Context, msg *controlv1.UseVolumeRequest) (*controlv1.UseVolumeResponse, error) {
 	snap, name := s.snapshot(), msg.GetName()
-	if has := snap.FeatureLevel(); has < featurelevel.Sixth {
-		return nil, request.RefuseLevel("ctl volume use needs", featurelevel.Sixth, has)
-	}
 	r := &replacement{
 		Server: s, wording: ofChoice, called: msg, isChoice: true,
 		msg: &controlv1.ReplaceVolumesRequest{Sources: map[string]string{name: msg.GetCopy()}, Node: msg.GetNode(), HostsOff: msg.GetHostsOff()},
@@ -56,9 +52,6 @@ func (r *replacement) choose(ctx context.Context, name string) (kept []string, e
 	if backupspec.IsDownload(source) {
 		return nil, r.refuse(name, `repeat "ctl volume restore", which completes and verifies it`, "volume %s is the download of a restore, and can lack files", source)
 	}
-	if featurelevel.OfNode(r.node.GetDescription()) < featurelevel.Sixth {
-		return nil, r.refuse(name, "upgrade that node first", "node %s has an older version", display.NodeName(r.node))
-	}
 	found := &dispatchv1.ListVolumesResponse{}
 	if err := r.askNode(ctx, dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, &dispatchv1.ListVolumesRequest{Names: []string{source}}, found); err != nil {
 		return nil, err
@@ -68,7 +61,10 @@ func (r *replacement) choose(ctx context.Context, name string) (kept []string, e
 	}
 	if snap := r.snapshot(); r.isInUse(snap, name) { // the services may run, but the node must still have the data
 		_, err := r.askRename(ctx, r.plan(snap, name), true)
-		return nil, cmp.Or(err, r.checkServices(snap, name))
+		if err = cmp.Or(err, r.checkServices(snap, name)); err == nil && snap.VolumeByName(name).GetOlder() {
+			err = r.accept(ctx, snap.VolumeByName(name))
+		}
+		return nil, err
 	}
 	return r.run(ctx)
 }
@@ -77,7 +73,7 @@ func (r *replacement) choose(ctx context.Context, name string) (kept []string, e
 func (r *replacement) askNode(ctx context.Context, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 	ctx, stop := context.WithTimeout(ctx, moveCallTimeout)
 	defer stop()
-	err := r.cfg.CallNode(ctx, idOf(r.node.GetId()), kind, req, resp)
+	err := r.cfg.CallNode(ctx, id.Of(r.node.GetId()), kind, req, resp)
 	if errdefs.IsFailedPrecondition(err) {
 		return silentNode{err}
 	}
@@ -98,11 +94,11 @@ func (r *replacement) isInUse(snap *store.Snapshot, name string) bool {
 func (r *replacement) checkChosen(snap *store.Snapshot, name string) error {
 	const list = `"ctl volume ls --size" lists the copies`
 	source, node := r.msg.GetSources()[name], display.NodeName(r.node)
-	switch pinned := snap.Volume(idOf(r.chosen.GetId())); {
+	switch pinned := snap.Volume(id.Of(r.chosen.GetId())); {
 	case r.chosen == nil:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found on node %s", source, node), list)
-	case r.chosen.GetAnonymous():
-		return r.refuse(name, list, "volume %s is anonymous, and ends with its task", source)
+	case r.chosen.GetAnonymous() && r.chosen.GetKept() == nil:
+		return r.refuse(name, `stop its service first; "ctl volume ls" then lists the copy that the node has kept`, "volume %s is anonymous, and belongs to its task", source)
 	case r.chosen.GetUnused() && r.chosen.GetOptions()["device"] == "":
 		return r.refuse(name, list, "volume %s on node %s is empty, and no task has used it", source, node)
 	case source != name && isMounted(snap, source) && !isPinnedElsewhere(snap, r.node.GetId(), source):

@@ -11,7 +11,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -20,22 +19,6 @@ import (
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// inUseWorld is inRestoreWorld at level 6.
-func inUseWorld(t *testing.T, f func(*restoreWorld)) {
-	inRestoreWorld(t, func(w *restoreWorld) {
-		w.raiseToSix()
-		f(w)
-	})
-}
-
-func (w *restoreWorld) raiseToSix() {
-	w.level = featurelevel.Sixth
-	for n := range byte(3) {
-		w.report(n + 1)
-	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-}
 
 // addCopy gives a node a volume that is not pinned. It has no id if x is 0.
 func (w *restoreWorld) addCopy(x byte, name string, n byte) *modelv1.NodeVolume {
@@ -101,7 +84,7 @@ func TestEachKindOfCopyCanBeChosen(t *testing.T) {
 		"the leftover of a move beside its pin": {90, 3, "old", "dev03/data-before-2"},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			inUseWorld(t, func(w *restoreWorld) {
+			inRestoreWorld(t, func(w *restoreWorld) {
 				w.Create(plainService("data", 1))
 				w.wantPlaces("dev03*")
 				w.scale(0)
@@ -173,7 +156,6 @@ func TestARefusedChoiceChangesNothing(t *testing.T) {
 		{ref: "dev02/old", want: "is empty", prepare: func(w *restoreWorld) { w.copyOn(2, "old").Unused = true }},
 		{ref: "dev01/restored", want: "is a leftover", prepare: func(w *restoreWorld) { w.addCopy(91, "restored", 1) }},
 		{ref: "dev02/twin", want: "is a leftover", prepare: func(w *restoreWorld) { w.addCopy(91, "twin", 2) }},
-		{ref: "dev02/old", want: "older version", hint: "upgrade", prepare: func(w *restoreWorld) { w.level = featurelevel.Fifth; w.report(2) }},
 		{ref: "dev02/old", want: "node dev02 is down", prepare: func(w *restoreWorld) { w.MarkDown(2, w.Snapshot().Now().UnixNano()); delete(w.nodes, 2) }},
 		{ref: "dev02/old", want: "volume data is being moved", prepare: func(w *restoreWorld) { moving(w, "data") }},
 		{ref: "dev02/restored", want: "volume restored is being moved", prepare: func(w *restoreWorld) { moving(w, "restored") }},
@@ -203,7 +185,7 @@ func TestARefusedChoiceChangesNothing(t *testing.T) {
 		{ref: "dev03/data", want: "node dev03: it has lost its data", prepare: (*restoreWorld).loseFiles},
 	} {
 		t.Run(c.want, func(t *testing.T) {
-			inUseWorld(t, func(w *restoreWorld) {
+			inRestoreWorld(t, func(w *restoreWorld) {
 				w.addCopy(0, "old", 2)
 				if c.prepare != nil {
 					c.prepare(w)
@@ -227,17 +209,9 @@ func (w *restoreWorld) loseFiles() {
 	w.step = func() error { return rpc.Errorf(errdefs.ErrAborted, "it has lost its data") }
 }
 
-func TestAChoiceNeedsLevelSix(t *testing.T) {
-	t.Parallel()
-	inRestoreWorld(t, func(w *restoreWorld) {
-		_, err := w.use("dev02/restored", "data")
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 6", "")
-	})
-}
-
 func TestAChoiceWaitsForAStoppingTaskAndForItsNode(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		wantWait := func(want string) {
 			w.Helper()
 			if resp, err := w.use("dev02/restored", "data"); err != nil || !strings.Contains(resp.GetAwaited(), want) || resp.GetVolume() != nil {
@@ -263,7 +237,7 @@ func TestAChoiceWaitsForAStoppingTaskAndForItsNode(t *testing.T) {
 
 func TestATaskThatIsPlacedJustBeforeTheEntryRefusesAChoice(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.addCopy(92, "data", 2)
 		w.Create(plainService("data", 1))
 		w.Raft.Before = func([]byte) error { w.Raft.Before = nil; w.Settle(nil); return nil }
@@ -275,7 +249,7 @@ func TestATaskThatIsPlacedJustBeforeTheEntryRefusesAChoice(t *testing.T) {
 
 func TestALaterCopyWithTheNameOfAnEarlierSourceIsNoRepeat(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		for _, x := range []byte{92, 93} {
 			w.addCopy(x, "import", 3)
 			w.mustUse("dev03/import", "data")
@@ -286,7 +260,7 @@ func TestALaterCopyWithTheNameOfAnEarlierSourceIsNoRepeat(t *testing.T) {
 
 func TestReplacementsInOneSecondKeepEachCopy(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.add(92, "beside", 3)
 		kept := w.mustReplace(func(r *replaceRequest) { r.Node, r.Sources["data"] = "dev03", "beside" }).GetKept()
 		for _, x := range []byte{90, 92, 90} {
@@ -309,7 +283,7 @@ func TestAChoiceSurvivesTheLossOfTheLeaderAtEachStep(t *testing.T) {
 	const steps, entry = 6, 2 // before and after two calls, and two entries
 	for _, source := range []string{"data", "old"} {
 		for i := range 2 * steps {
-			inUseWorld(t, func(w *restoreWorld) {
+			inRestoreWorld(t, func(w *restoreWorld) {
 				w.Create(plainService("data", 1))
 				w.loseHost()
 				chosen := w.addCopy(92, source, 2)
@@ -347,7 +321,7 @@ func TestAChoiceSurvivesTheLossOfTheLeaderAtEachStep(t *testing.T) {
 
 func TestASourceThatAwaitsItsNameIsNeitherRemovedNorReplaced(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.addCopy(92, "old", 2)
 		w.step = func() error {
 			if store.AwaitsRename(w.Snapshot().VolumeByName("data")) {
@@ -371,7 +345,7 @@ func TestASourceThatAwaitsItsNameIsNeitherRemovedNorReplaced(t *testing.T) {
 
 func TestAChoiceWarnsOfTheOtherVolumesOfItsTask(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		wantWarning := func(ref, name, want string) {
 			w.Helper()
 			got := strings.Join(w.mustUse(ref, name).GetWarnings(), "\n")
@@ -392,7 +366,7 @@ func TestAChoiceWarnsOfTheOtherVolumesOfItsTask(t *testing.T) {
 
 func TestTheCopyOfAReturnedHostGetsAnotherNameWhileProductionRuns(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
 		w.addCopy(92, "data", 2)
@@ -403,7 +377,7 @@ func TestTheCopyOfAReturnedHostGetsAnotherNameWhileProductionRuns(t *testing.T) 
 
 func TestAChoiceThatAnotherOneOvertakesFails(t *testing.T) {
 	t.Parallel()
-	inUseWorld(t, func(w *restoreWorld) {
+	inRestoreWorld(t, func(w *restoreWorld) {
 		w.addCopy(92, "data", 2)
 		first := useRequest("dev02/data", "data")
 		if _, err := w.UseVolume(w.Ctx(), first); err != nil {
@@ -413,5 +387,16 @@ func TestAChoiceThatAnotherOneOvertakesFails(t *testing.T) {
 		_, err := w.UseVolume(w.Ctx(), first) // its answer was lost
 		w.WantRefusal(err, errdefs.IsFailedPrecondition, "another command has changed it", "ctl volume ls")
 		w.wantData(90, 3)
+	})
+}
+
+func TestTheKeptCopyOfAnAnonymousVolumeCanBeChosen(t *testing.T) {
+	t.Parallel()
+	inRestoreWorld(t, func(w *restoreWorld) {
+		kept := w.addCopy(0, "db.1-kept-0a", 2)
+		kept.Anonymous, kept.Kept = true, &modelv1.KeptCopy{Service: "db"}
+		if got := w.mustUse("dev02/db.1-kept-0a", "data").GetVolume(); got.GetNodeName() != "dev02" || w.copyOn(2, "data") == nil {
+			w.Errorf("got %v, want the copy as the volume data on dev02", got)
+		}
 	})
 }

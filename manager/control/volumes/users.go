@@ -43,17 +43,17 @@ func addUsers(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 // hasPinnedData reports whether v is pinned, or is on a host that has joined again while the pin is on the host's former record.
 func hasPinnedData(snap *store.Snapshot, v *controlv1.VolumeView) bool {
 	pin := snap.VolumeByName(v.GetVolume().GetName())
-	return v.GetPinned() || pin != nil && succeedsNodeOf(snap, snap.Node(idOf(v.GetNode())), pin)
+	return v.GetPinned() || pin != nil && succeedsNodeOf(snap, snap.Node(id.Of(v.GetNode())), pin)
 }
 
 // taskUsers returns the service of each task that its node lists for v. An ended task counts, because its successor may need
 // the data, unless its slot was removed, or the service does not mount the volume any more, or gets it on another node.
 // needing are the services that need the pinned volume with the name of v, sorted.
 func taskUsers(snap *store.Snapshot, v *controlv1.VolumeView, needing []string) (services []string) {
-	name, pinned := v.GetVolume().GetName(), snap.Volume(idOf(v.GetVolume().GetId()))
+	name, pinned := v.GetVolume().GetName(), snap.Volume(id.Of(v.GetVolume().GetId()))
 	moved := pinned != nil && !bytes.Equal(pinned.GetNode(), v.GetNode())
 	for _, task := range v.GetVolume().GetTasks() {
-		t := snap.Task(idOf(task))
+		t := snap.Task(id.Of(task))
 		if t == nil {
 			continue
 		}
@@ -93,7 +93,7 @@ func pinUsersOf(snap *store.Snapshot, pins ...*modelv1.Volume) pinUsers {
 	}
 	users, byID := pinUsers{make(map[string][]string), make(map[string][]string)}, make(map[id.ID]string)
 	for _, v := range pins {
-		byID[idOf(v.GetId())] = v.GetName()
+		byID[id.Of(v.GetId())] = v.GetName()
 	}
 	wanted := sortedNames(slices.Sorted(maps.Values(byID)))
 	for svc := range snap.Services() {

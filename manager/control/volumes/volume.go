@@ -15,7 +15,6 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
@@ -34,11 +33,8 @@ import (
 // maxListed limits the volumes or nodes that an error or the warnings of a request name. The others are left out.
 const maxListed = 5
 
-// checkVolumes returns an error if this manager or the cluster cannot manage volumes.
-func (s *Server) checkVolumes(snap *store.Snapshot) error {
-	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel("volumes need", featurelevel.Second, has)
-	}
+// checkVolumes returns an error if this manager cannot manage volumes.
+func (s *Server) checkVolumes() error {
 	if s.cfg.CallNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
@@ -49,7 +45,7 @@ func (s *Server) checkVolumes(snap *store.Snapshot) error {
 // this name.
 func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRequest) (*controlv1.CreateVolumeResponse, error) {
 	snap := s.snapshot()
-	if err := s.checkVolumes(snap); err != nil {
+	if err := s.checkVolumes(); err != nil {
 		return nil, err
 	}
 	mount := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: msg.GetName(), VolumeDriver: msg.GetDriver(), VolumeOptions: msg.GetOptions()}
@@ -58,6 +54,10 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	}
 	if err := volumespec.ValidateMount(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
+	}
+	if volumespec.AllowsWriters(mount) {
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "volume %s: sharing is an option of a mount", mount.GetSource()),
+			"add volume-opt=sharing=all to the mount of the service")
 	}
 	if err := checkNotCluster(snap, "create", mount.GetSource(), "choose another name"); err != nil {
 		return nil, err
@@ -74,14 +74,14 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	}
 	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !mayChoose(snap, v, n) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v)),
-			`to keep its data, use "ctl volume move" while that node is ready; for the copy on this node: `+UseCommand(snap, display.NodeRef(n), v.GetName()))
+			`to keep its data, use "ctl volume move" while that node is ready; for the copy on this node: `+UseCommand(display.NodeRef(n), v.GetName()))
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: volumespec.DriverOptions(mount)}
 	if volumespec.IsPinned(mount) {
 		req.Id = idForData(snap.VolumeByName(mount.GetSource()))
 	}
 	resp := &dispatchv1.CreateVolumeResponse{}
-	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
+	if err := s.cfg.CallNode(ctx, id.Of(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
 		return nil, err
 	}
 	if volumespec.IsPinned(mount) {
@@ -122,7 +122,7 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
-		chosen.Origin = storedOrigin(tx.Snapshot, cmp.Or(found.GetOrigin(), tx.Volume(x).GetOrigin()))
+		chosen.Origin = volumespec.ValidOrigin(cmp.Or(found.GetOrigin(), tx.Volume(x).GetOrigin()))
 		chosen.Confirmed = tx.UnpinnedAt(chosen.GetName()) != 0 || tx.VolumeByName(chosen.GetName()).GetConfirmed()
 		if err := tx.ClearUnpinned(chosen.GetName()); err != nil {
 			return err
@@ -135,19 +135,19 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 			return teams.Admit(tx, "volume", chosen.GetName())
 		case mayChoose(tx.Snapshot, v, n):
 			chosen.Moved = v.GetMoved() || hasOtherCopy(tx.Snapshot, v, n)
-			if idOf(v.GetId()) == x && v.GetReplacement() != nil {
+			if id.Of(v.GetId()) == x && v.GetReplacement() != nil {
 				chosen.Replacement, chosen.Labels = v.GetReplacement(), v.GetLabels()
 			}
 			return errors.Join(deletePin(tx, v), tx.PutVolume(chosen))
-		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
+		case id.Of(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
 			v = proto.CloneOf(v)
 			v.Found, v.AlsoOn, v.Moved = false, nil, v.GetMoved() || len(v.GetAlsoOn()) > 0
 			v.Used, v.Removing = true, false // a removal did not reach the node
 			v.Confirmed = chosen.GetConfirmed()
 			return tx.PutVolume(v)
-		case idOf(v.GetId()) != x && v.GetRemoving(): // the removal reached the node, but its result not the managers
+		case id.Of(v.GetId()) != x && v.GetRemoving(): // the removal reached the node, but its result not the managers
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
-		case idOf(v.GetId()) != x:
+		case id.Of(v.GetId()) != x:
 			return rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s, with other data", v.GetName(), volumeNode(tx.Snapshot, v))
 		case chosen.GetConfirmed() && !v.GetConfirmed():
 			v = proto.CloneOf(v)
@@ -173,7 +173,7 @@ func isAlsoOn(v *modelv1.Volume, n *modelv1.Node) bool {
 // GetVolume returns one volume.
 func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest) (*controlv1.GetVolumeResponse, error) {
 	snap := s.snapshot()
-	if err := checkNotCluster(snap, "read", msg.GetRef(), "with version 0.3 or later: ctl volume inspect "+msg.GetRef()); err != nil {
+	if err := checkNotCluster(snap, "read", msg.GetRef(), "ctl volume inspect "+msg.GetRef()); err != nil {
 		return nil, err
 	}
 	v, err := s.findVolume(ctx, snap, msg.GetRef())
@@ -189,7 +189,7 @@ func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest)
 // findVolume returns the volume to which ref refers: "NAME", or "NODE/NAME" if several nodes have one. A
 // pinned volume is preferred.
 func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref string) (*controlv1.VolumeView, error) {
-	if err := s.checkVolumes(snap); err != nil {
+	if err := s.checkVolumes(); err != nil {
 		return nil, err
 	}
 	nodes := slices.Collect(snap.Nodes())
@@ -201,8 +201,8 @@ func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref strin
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
 	}
 	if pinned := snap.VolumeByName(name); on == "" && pinned != nil {
-		on = idOf(pinned.GetNode()).String()
-		if snap.Node(idOf(pinned.GetNode())) == nil {
+		on = id.Of(pinned.GetNode()).String()
+		if snap.Node(id.Of(pinned.GetNode())) == nil {
 			view := missingVolume(snap, nil, pinned)
 			addUsers(snap, view)
 			return view, nil
@@ -239,7 +239,7 @@ func singleVolume(ref string, found []*controlv1.VolumeView, warnings []string) 
 
 // nodeRef returns what names the node of a volume in a command to copy.
 func nodeRef(v *controlv1.VolumeView) string {
-	return shell.NodeRef(v.GetNodeName(), idOf(v.GetNode()).String())
+	return shell.NodeRef(v.GetNodeName(), id.Of(v.GetNode()).String())
 }
 
 // nodeRefs returns the nodeRef of each volume, or the ids of all nodes if two have the same name.
@@ -250,7 +250,7 @@ func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
 	}
 	if len(names) < len(views) {
 		for i, v := range views {
-			refs[i] = idOf(v.GetNode()).String()
+			refs[i] = id.Of(v.GetNode()).String()
 		}
 	}
 	return refs
@@ -258,7 +258,7 @@ func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
 
 // RemoveVolume deletes a volume that no service uses, with its data. It waits for tasks with the volume that are stopping.
 func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRequest) (*controlv1.RemoveVolumeResponse, error) {
-	if err := checkNotCluster(s.snapshot(), "remove", msg.GetRef(), "with version 0.3 or later: ctl volume rm "+msg.GetRef()); err != nil {
+	if err := checkNotCluster(s.snapshot(), "remove", msg.GetRef(), "ctl volume rm "+msg.GetRef()); err != nil {
 		return nil, err
 	}
 	snap, v, err := s.findUnused(ctx, msg.GetRef())
@@ -269,7 +269,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, snap.VolumeByName(name))
 	} else if err = s.endMoveTo(ctx, v); err == nil { // the state has no record of this volume, so apply adds none to the audit trail
-		err = s.cfg.RecordUse.Record(ctx, snap, &logv1.AuditObject{Kind: "volume", Name: name, Became: "asked to remove it"}, &logv1.AuditObject{Kind: "node", Id: v.GetNode(), Name: v.GetNodeName()})
+		err = s.cfg.RecordUse.Record(ctx, &logv1.AuditObject{Kind: "volume", Name: name, Became: "asked to remove it"}, &logv1.AuditObject{Kind: "node", Id: v.GetNode(), Name: v.GetNodeName()})
 	}
 	if err != nil {
 		return nil, err
@@ -279,7 +279,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
 func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVolumeRequest, found *modelv1.Volume) error {
-	find := func(*store.Snapshot) (id.ID, error) { return idOf(found.GetId()), nil }
+	find := func(*store.Snapshot) (id.ID, error) { return id.Of(found.GetId()), nil }
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Volume(x)
 		if err := checkNotReplaced(tx.Snapshot, x, found.GetName()); err != nil {
@@ -320,7 +320,7 @@ func (s *Server) keepVolume(ctx context.Context, name string) error {
 // leader has taken the mark back by then.
 func (s *Server) endPin(ctx context.Context, deleted *controlv1.VolumeView) error {
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		if v := tx.Volume(idOf(deleted.GetVolume().GetId())); v != nil && bytes.Equal(v.GetNode(), deleted.GetNode()) {
+		if v := tx.Volume(id.Of(deleted.GetVolume().GetId())); v != nil && bytes.Equal(v.GetNode(), deleted.GetNode()) {
 			return tx.Delete(store.KindVolume, v.GetId())
 		}
 		return nil
@@ -339,7 +339,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		if v == nil {
 			return id.ID{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", msg.GetRef()), `"ctl volume ls" lists them`)
 		}
-		return idOf(v.GetId()), nil
+		return id.Of(v.GetId()), nil
 	}
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		resp.Warnings = nil
@@ -381,7 +381,7 @@ func releaseVolume(tx *store.Tx, name string) error {
 
 // volumeNode returns the name of the node that has the data of a pinned volume.
 func volumeNode(snap *store.Snapshot, v *modelv1.Volume) string {
-	return display.NodeNameOf(snap, idOf(v.GetNode()))
+	return display.NodeNameOf(snap, id.Of(v.GetNode()))
 }
 
 // volumesOn returns the names of the pinned volumes whose data is on a node.

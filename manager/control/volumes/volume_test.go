@@ -32,21 +32,16 @@ var num, web, newRequestID = swarmtest.Num, swarmtest.Web, swarmtest.NewRequestI
 
 func newWorld(t *testing.T, managers byte) *world { return &world{controltest.NewWorld(t, managers)} }
 
-// volumeWorld returns a swarm of three nodes at level 2, whose agents are fake.
+// volumeWorld returns a swarm of three nodes, whose agents are fake.
 func volumeWorld(t *testing.T, agents swarmtest.NodeVolumes) *world {
 	w := newWorld(t, 3)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
-	for n := range byte(3) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
-			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+n), FeatureLevel: featurelevel.Second}}}})
-	}
 	w.SetCallNode(agents.Call)
 	return w
 }
 
 func pinnedService(name, source string) *controlv1.CreateServiceRequest {
 	req := web()
-	req.Spec.Name = name
+	req.Spec.Name, req.Template.Container.Args = name, []string{name} // each service is another program
 	req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: source, Target: "/data", VolumeOptions: map[string]string{"pin": "true"}}}
 	return req
 }
@@ -80,20 +75,6 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 		if _, err := w.CreateService(w.Ctx(), global); err == nil || !strings.Contains(err.Error(), "a global service cannot have a pinned volume") {
 			t.Errorf("%T with a pinned volume: %v", spec.GetMode(), err)
 		}
-	}
-}
-
-func TestVolumesNeedFeatureLevelTwo(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.SetCallNode(swarmtest.NodeVolumes{1: nil}.Call)
-	_, err := w.CreateService(w.Ctx(), pinnedService("db", "db"))
-	if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
-		t.Errorf("a service with a volume at level 1: %v", err)
-	}
-	_, err = w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
-	if err == nil || !strings.Contains(err.Error(), "volumes need feature level 2") || rpc.HintOf(err) != rpc.FeatureLevelHint {
-		t.Errorf("a list of volumes at level 1: %v, hint %q", err, rpc.HintOf(err))
 	}
 }
 
@@ -313,4 +294,19 @@ func TestVolumesOfNodesWithOneNameAreListedByTheirIDs(t *testing.T) {
 	volume := &modelv1.NodeVolume{Name: "data"}
 	_, err := volumes.SingleVolume("data", []*controlv1.VolumeView{{Volume: volume, Node: num(2).Bytes(), NodeName: "dev03"}, {Volume: volume, Node: num(3).Bytes(), NodeName: "dev03"}}, nil)
 	swarmtest.New(t).WantRefusal(err, errdefs.IsInvalidArgument, "ambiguous", num(2).String()+"/data, "+num(3).String()+"/data")
+}
+
+// TestANodeWithARefusedAgentCanStillHaveVolumes: if it counted as a node without volumes, a service could start without its data.
+func TestANodeWithARefusedAgentCanStillHaveVolumes(t *testing.T) {
+	t.Parallel()
+	w := volumeWorld(t, swarmtest.NodeVolumes{1: nil})
+	for n, level := range map[byte]uint32{2: featurelevel.Floor - 1, 3: 0} { // dev03 has just joined
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
+			Node: num(n).Bytes(), Description: &modelv1.NodeDescription{FeatureLevel: level},
+		}}})
+	}
+	resp, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
+	if got := resp.GetWarnings(); err != nil || len(got) != 1 || !strings.Contains(got[0], "dev02") {
+		t.Errorf("got %v and the warnings %q, want one about dev02", err, got)
+	}
 }

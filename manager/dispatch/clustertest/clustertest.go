@@ -44,7 +44,9 @@ func (c *Cluster) Restored(*store.Snapshot) {}
 func New(fail func(string, ...any), nodes, services, nets int) *Cluster {
 	c := &Cluster{Store: store.New(), Fail: fail}
 	c.Observe(c)
-	c.Must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: ID(900).Bytes(), History: ID(901).Bytes(), Spec: &modelv1.ClusterSpec{}}}})
+	c.Must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
+		Id: ID(900).Bytes(), History: ID(901).Bytes(), Spec: &modelv1.ClusterSpec{}, FeatureLevel: featurelevel.Floor,
+	}}})
 	for n := range nodes {
 		c.Must(PutNode(n+1), SeeNode(n+1, "", fmt.Sprintf("10.9.0.%d:3456", n+1)), &logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{
 			Node: ID(n + 1).Bytes(), Number: uint32(n + 1)}}})
@@ -95,9 +97,6 @@ func PutService(service int, name string, target uint64, addresses ...*modelv1.A
 
 // PutTeam creates or changes the team with a number. Its only stack is its name.
 func (c *Cluster) PutTeam(team int, name string, allow ...string) {
-	if c.Snapshot().FeatureLevel() < featurelevel.Fourth {
-		c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
-	}
 	spec := &modelv1.TeamSpec{Name: name, Stacks: []string{name}, Allow: allow}
 	c.Must(&logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: &modelv1.Team{Id: ID(team).Bytes(), Spec: spec}}})
 	if c.Snapshot().TeamOf(name) == nil {

@@ -39,11 +39,8 @@ type Member struct {
 }
 
 // Members returns the members in the order of their numbers, without the fields that only the leader knows. It leaves out nodes
-// that are down, run an older version or cannot have a data path.
+// that are down, have no supported agent or cannot have a data path.
 func Members(snap *store.Snapshot) (members []Member) {
-	if snap.FeatureLevel() < featurelevel.Sixth {
-		return nil
-	}
 	encrypted := snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
 	for n := range snap.NodesByNumber() {
 		if isMember(n, encrypted) {
@@ -59,7 +56,7 @@ func isMember(n *modelv1.Node, encrypted bool) bool {
 	switch {
 	case n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING:
 		return false
-	case featurelevel.OfNode(d) < featurelevel.Sixth, d.GetNetworkFault() != "", address == "":
+	case !featurelevel.HasSupportedAgent(n), d.GetNetworkFault() != "", address == "":
 		return false
 	case encrypted:
 		return len(d.GetWireguardKey()) > 0

@@ -83,7 +83,7 @@ func networkWithSessions(b *testing.B, tasks, nodes int, ports bool) (*clusterte
 	c.Must(ops...)
 	shared, sessions := &Networks{store: c.Store}, make([]*Session, nodes)
 	for i := range sessions {
-		sessions[i] = shared.Open(clustertest.ID(1+i), 2, make(chan struct{}, 1))
+		sessions[i] = shared.Open(clustertest.ID(1+i), make(chan struct{}, 1))
 		sessions[i].Next(sessions[i].Refresh(nil, true), true)
 	}
 	return c, sessions

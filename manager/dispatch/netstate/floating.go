@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/floating"
@@ -27,9 +26,6 @@ func (p floatingPorts) equal(other floatingPorts) bool {
 // forward any port. That empty element tells the task's node to close the ports at the address unless the node is a candidate.
 // Without an element, the node treats the address like one of its own.
 func floatingPortsOf(snap *store.Snapshot) map[id.ID]floatingPorts {
-	if snap.FeatureLevel() < featurelevel.Sixth {
-		return nil
-	}
 	all := map[id.ID]floatingPorts{}
 	for _, a := range snap.Cluster().GetFloatingAddresses() {
 		if a.GetUnannounced() {
@@ -77,9 +73,6 @@ func (n *Networks) addFloatingPorts(snap *store.Snapshot, k objectKey, content p
 		return
 	}
 	t := snap.Task(k.id)
-	if !floating.Forwards(snap, snap.Node(t.Node)) {
-		return
-	}
 	m.FloatingPorts = n.floatingPorts[t.Service][t.Revision]
 	if slices.ContainsFunc(m.GetFloatingPorts(), func(p *dispatchv1.FloatingPorts) bool { return len(p.GetPorts())+len(p.GetLimitedPorts()) > 0 }) {
 		m.PublishedAddress = publishedAddress(snap, t.Attachments)

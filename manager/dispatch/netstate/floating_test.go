@@ -18,8 +18,8 @@ func TestANodeWithoutObjectsReceivesEachChangeOfTheFloatingAddresses(t *testing.
 	c := clustertest.New(t.Fatalf, 2, 0, 0)
 	c.Must(clustertest.PutNode(3), clustertest.SeeNode(1, "10.9.0.1", "10.9.0.1:4000"))
 	n, one, two := New(c.Store), clustertest.ID(1), clustertest.ID(2)
-	current, older := n.Open(one, featurelevel.Fifth, nil), n.Open(one, featurelevel.Fourth, nil)
-	unnumbered := n.Open(clustertest.ID(3), featurelevel.Fifth, nil)
+	current := n.Open(one, nil)
+	unnumbered := n.Open(clustertest.ID(3), nil)
 	next := func(s *Session) string {
 		sent, _ := s.Next(s.Refresh(nil, false), false)
 		if sent.GetDataPath() == nil {
@@ -39,8 +39,8 @@ func TestANodeWithoutObjectsReceivesEachChangeOfTheFloatingAddresses(t *testing.
 		if got := next(current); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		if got := next(current) + next(older) + next(unnumbered); got != "" {
-			t.Errorf("got %q again, for an older agent or without a number, want nothing", got)
+		if got := next(current) + next(unnumbered); got != "" {
+			t.Errorf("got %q again or without a number, want nothing", got)
 		}
 	}
 	set("", &modelv1.FloatingAddress{Address: "10.9.0.1"}) // the node's own
@@ -52,10 +52,10 @@ func TestANodeWithoutObjectsReceivesEachChangeOfTheFloatingAddresses(t *testing.
 func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t.Fatalf, 3, 1, 0)
-	describe := func(node int, level uint32) {
+	describe := func(node int) {
 		op := clustertest.SeeNode(node, fmt.Sprint("10.9.0.", node), "")
 		d := op.GetNodeObservation().GetDescription()
-		d.FeatureLevel, d.Subnets, d.Hostname = level, []string{"10.9.0.0/24"}, fmt.Sprint("dev", node)
+		d.FeatureLevel, d.Subnets, d.Hostname = featurelevel.Floor, []string{"10.9.0.0/24"}, fmt.Sprint("dev", node)
 		c.Must(op)
 	}
 	putRevision := func(number uint64, constraint string) {
@@ -75,7 +75,7 @@ func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) 
 		c.Must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
 	}
 	for node := 1; node <= 3; node++ {
-		describe(node, featurelevel.Sixth)
+		describe(node)
 	}
 	c.Must(clustertest.PutNetwork(70, true))
 	putRevision(1, "node.hostname==dev2")
@@ -85,7 +85,7 @@ func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) 
 		&modelv1.FloatingAddress{Address: "10.9.0.9", Constraints: []string{"node.hostname==dev1"}})
 
 	n := &Networks{store: c.Store}
-	other, own := n.Open(clustertest.ID(1), featurelevel.Fifth, nil), n.Open(clustertest.ID(2), featurelevel.Fifth, nil)
+	other, own := n.Open(clustertest.ID(1), nil), n.Open(clustertest.ID(2), nil)
 	agents := map[*Session]receivedNetworks{other: {}, own: {}}
 	want := func(when string, s *Session, task int, want string) {
 		t.Helper()
@@ -102,17 +102,11 @@ func TestEveryNodeReceivesTheTasksToWhichAFloatingAddressForwards(t *testing.T) 
 		}
 	}
 	const forwarded = "[10 1 0 100] 10.9.0.8:1 10.9.0.9:0"
-	want("below level 6", other, 100, "no task")
-	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
-	want("at level 6", other, 100, forwarded)
+	want("on another node", other, 100, forwarded)
 	want("on the task's node", own, 100, forwarded)
 	if agents[own][keyOfMessage(&dispatchv1.NetworkPeer{Number: 3})] == nil {
 		t.Error("the task's node lacks a node through which clients can come")
 	}
-	describe(2, featurelevel.Fifth)
-	want("with an older agent, which would refuse the connections", other, 100, "no task")
-	describe(2, featurelevel.Sixth)
-	want("after its upgrade", other, 100, forwarded)
 	label(2, "no")
 	want("without the label", other, 100, "no task")
 	want("without the label, on the task's node", own, 100, "[] 10.9.0.8:0 10.9.0.9:0")

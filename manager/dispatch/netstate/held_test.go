@@ -18,7 +18,7 @@ func TestAHeldTaskGetsItsNamesAndHostPortsAtItsRelease(t *testing.T) {
 	revision.GetPutRevision().Template.HostPorts = clustertest.PublishedPorts(8080)
 	create.GetCreateTask().Role, create.GetCreateTask().Desired = modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Ready
 	c.Must(revision, create)
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	received := func() *dispatchv1.NetworkTask {
 		agent.receive(t.Fatalf, v, false)
 		task, _ := agent[keyOfMessage(&dispatchv1.NetworkTask{Task: clustertest.ID(101).Bytes()})].(*dispatchv1.NetworkTask)

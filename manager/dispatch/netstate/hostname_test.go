@@ -18,7 +18,7 @@ func hostnameCluster(t *testing.T, hostname string) (c *clustertest.Cluster, rec
 	revision := putAliases(50, 1)
 	revision.GetPutRevision().Template.Container = &modelv1.ContainerSpec{Hostname: hostname}
 	c.Must(revision, describeHost("dev01"), clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 51, 2, 70))
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(2), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(2), make(chan struct{}, 1)), receivedNetworks{}
 	return c, func() string {
 		agent.receive(t.Fatalf, v, false)
 		task, ok := agent[keyOfMessage(&dispatchv1.NetworkTask{Task: clustertest.ID(101).Bytes()})].(*dispatchv1.NetworkTask)

@@ -20,7 +20,7 @@ func TestATaskOnANodeThatIsDownGetsConnectionsOnlyIfItsServiceHasNoOther(t *test
 	c := clustertest.New(t.Fatalf, 2, 1, 1)
 	c.Must(clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 50, 2, 70), report(102, 2, taskstate.Running))
 	c.Must(clustertest.CreateTask(103, 50, 1, 70)) // it keeps node 1 in the network
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	for _, step := range []struct {
 		name  string
 		op    *logv1.Operation

@@ -77,7 +77,7 @@ func (n *Networks) addLimitsOfHost(snap *store.Snapshot, k objectKey, content pr
 		return
 	}
 	node := snap.Node(k.id)
-	m.Older = featurelevel.HasOlderAgent(node, featurelevel.Sixth)
+	m.Older = featurelevel.HasOlderAgent(node, featurelevel.Floor) // its containers still run, and can connect from its address
 	for t := range snap.TasksByNode(k.id) {
 		if t.Terminal() || t.Held() || len(t.Attachments) == 0 {
 			continue

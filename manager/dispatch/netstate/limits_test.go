@@ -35,9 +35,6 @@ func describePorts(received receivedNetworks) string {
 			for _, at := range m.GetFloatingPorts() {
 				add("floating", at.GetPorts(), at.GetLimitedPorts())
 			}
-			if m.GetOnOlderNode() {
-				lines = append(lines, "task on an older node")
-			}
 		case *dispatchv1.NetworkHost:
 			add("host", m.GetPorts(), m.GetLimitedPorts())
 			if m.GetOlder() {
@@ -49,18 +46,17 @@ func describePorts(received receivedNetworks) string {
 	return strings.Join(lines, "; ")
 }
 
-func TestALimitedPortIsOnlyInFieldsThatAnOlderAgentIgnores(t *testing.T) {
+func TestALimitedPortIsOnlyInFieldsOfItsOwn(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t.Fatalf, 2, 1, 1)
-	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 	describe := func(node int, level uint32) {
 		op := clustertest.SeeNode(node, fmt.Sprint("10.9.0.", node), "")
 		d := op.GetNodeObservation().GetDescription()
 		d.Version, d.FeatureLevel, d.Subnets = "v", level, []string{"10.9.0.0/24"}
 		c.Must(op)
 	}
-	describe(1, featurelevel.Sixth)
-	describe(2, featurelevel.Sixth)
+	describe(1, featurelevel.Floor)
+	describe(2, featurelevel.Floor)
 	cluster := proto.CloneOf(c.Store.Snapshot().Cluster())
 	cluster.FloatingAddresses = []*modelv1.FloatingAddress{{Address: "10.9.0.9"}}
 	c.Must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
@@ -72,7 +68,7 @@ func TestALimitedPortIsOnlyInFieldsThatAnOlderAgentIgnores(t *testing.T) {
 	}
 	update(1)
 	c.Must(clustertest.CreateTask(100, 50, 2, 70))
-	session, received := (&Networks{store: c.Store}).Open(clustertest.ID(1), featurelevel.Sixth, nil), receivedNetworks{}
+	session, received := (&Networks{store: c.Store}).Open(clustertest.ID(1), nil), receivedNetworks{}
 	want := func(when, want string) {
 		t.Helper()
 		received.receive(t.Fatalf, session, false)
@@ -84,9 +80,9 @@ func TestALimitedPortIsOnlyInFieldsThatAnOlderAgentIgnores(t *testing.T) {
 	want("at first", open)
 	update(2, "::2")
 	want("before the update has replaced the task", "floating 81 from [::2]; host 81 from []; service 80 from [::2]; task 81 from [::2]")
-	describe(2, featurelevel.Fifth)
-	want("after a downgrade", "host 81 from []; older host; service 80 from [::2]; task 81 from [::2]; task on an older node")
-	describe(2, featurelevel.Sixth)
+	describe(2, featurelevel.Floor-1)
+	want("beside a node below the floor", "floating 81 from [::2]; host 81 from []; older host; service 80 from [::2]; task 81 from [::2]")
+	describe(2, featurelevel.Floor)
 	update(3, "::1")
 	want("for loopback only", "floating 81 from [::1]; service 80 from [::1]; task 81 from [::1]")
 	update(4)

@@ -14,7 +14,6 @@ type neighborhood struct {
 	// nodesChanged is true if a node has changed since byNode was computed.
 	nodesChanged bool
 	cluster      *modelv1.Cluster
-	level        uint32
 	needed       bool // a service needed the data path
 }
 
@@ -25,8 +24,8 @@ func (s networkScope) crossesNodes() bool { return s.kind == inNetwork || s.kind
 // the data path, or a fault of it has not ended.
 func (n *Networks) updateNeighbors(snap *store.Snapshot) {
 	was := n.neighbors
-	now := neighborhood{cluster: snap.Cluster(), level: snap.FeatureLevel(), needed: n.crossingUses > 0}
-	if sameSettings := was.cluster == now.cluster && was.level == now.level; sameSettings && was.needed == now.needed && !was.nodesChanged {
+	now := neighborhood{cluster: snap.Cluster(), needed: n.crossingUses > 0}
+	if was.cluster == now.cluster && was.needed == now.needed && !was.nodesChanged {
 		return
 	}
 	members := datapath.Members(snap)

@@ -24,9 +24,9 @@ func TestANodeWithoutTasksHasNeighborsWhileTheDataPathIsNeeded(t *testing.T) {
 		}}})
 	}
 	for n := 1; n <= nodes; n++ {
-		observe(n, featurelevel.Sixth, nil)
+		observe(n, featurelevel.Floor, nil)
 	}
-	v, agent := (&Networks{store: c.Store, stay: stayTime}).Open(clustertest.ID(1), featurelevel.Sixth, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store, stay: stayTime}).Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	want := func(when string, neighbors ...uint32) {
 		t.Helper()
 		agent.receive(t.Fatalf, v, false)
@@ -41,18 +41,16 @@ func TestANodeWithoutTasksHasNeighborsWhileTheDataPathIsNeeded(t *testing.T) {
 		}
 	}
 	c.Must(clustertest.PutNetwork(71, true), clustertest.CreateTask(100, 50, 10, 71), clustertest.CreateTask(101, 50, 10, 70))
-	want("below level 6")
-	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Sixth}}})
 	want("with a task in a network", 2, 3, 19, 20)
-	observe(2, featurelevel.Fifth, nil)
-	observe(20, featurelevel.Sixth, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN})
+	observe(2, featurelevel.Floor-1, nil)
+	observe(20, featurelevel.Floor, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN})
 	want("with an older node and one that is down", 3, 4, 18, 19)
-	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{DataPathFault: &modelv1.DataPathFault{Unreachable: true}})
+	observe(10, featurelevel.Floor, &modelv1.NodeStatus{DataPathFault: &modelv1.DataPathFault{Unreachable: true}})
 	c.Must(clustertest.Delete(logv1.Kind_KIND_TASK, 101))
 	want("with a fault, whose node and its surroundings get more probes", 3, 4, 10, 11, 12, 18, 19)
-	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{})
+	observe(10, featurelevel.Floor, &modelv1.NodeStatus{})
 	want("with a task only in an isolated network")
-	observe(10, featurelevel.Sixth, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	observe(10, featurelevel.Floor, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	c.Must(clustertest.CreateTask(102, 50, 10, 70), clustertest.CreateTask(103, 50, 11, 70))
 	want("with two tasks in a network", 3, 4, 18, 19)
 	c.Must(clustertest.Delete(logv1.Kind_KIND_TASK, 102))

@@ -80,7 +80,6 @@ type networkNode struct {
 	number   uint32
 	stopping bool // the host shuts down
 	down     bool
-	level    uint32 // of the agent
 	// sick is the status of a node with unresponsive tasks, else nil. A changed status is another pointer.
 	sick *modelv1.NodeStatus
 	// These are the values for placeholders in the host names of tasks.
@@ -95,7 +94,7 @@ func networkNodeOf(n *modelv1.Node) networkNode {
 	node := networkNode{
 		number: n.GetNumber(), stopping: n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
 		down:     n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN,
-		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(), level: d.GetFeatureLevel(),
+		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(),
 	}
 	if len(n.GetStatus().GetUnresponsiveTasks()) > 0 {
 		node.sick = n.GetStatus()

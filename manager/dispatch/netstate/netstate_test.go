@@ -59,7 +59,7 @@ func TestMergedNetworkStateIsWhatTheNodeNeeds(t *testing.T) {
 		for n := range sessions {
 			x, wake := clustertest.ID(n+1), make(chan struct{}, 1)
 			sessions[n] = testSession{
-				shared.Open(x, 2, wake), wake,
+				shared.Open(x, wake), wake,
 				c.Watch(store.KeyAssignmentsOfNode(x), store.Key{Kind: store.KindNode, ID: x}, store.Key{Kind: store.KindCluster}), receivedNetworks{},
 			}
 			sessions[n].agent.receive(r.Fatalf, sessions[n].Session, true)
@@ -109,7 +109,7 @@ func TestTheTasksOfAMessageAreNotAheadOfTheirNetworks(t *testing.T) {
 	c := clustertest.New(t.Fatalf, 1, 1, 1)
 	c.Must(clustertest.CreateTask(100, 50, 1, 70), report(100, 1, taskstate.Running))
 	shared := &Networks{store: c.Store}
-	v, agent := shared.Open(clustertest.ID(1), 2, nil), receivedNetworks{}
+	v, agent := shared.Open(clustertest.ID(1), nil), receivedNetworks{}
 	agent.receive(t.Fatalf, v, true)
 	for _, op := range []*logv1.Operation{clustertest.CreateTask(101, 50, 1, 70), stopTask(100)} {
 		c.OnPublish = func() {
@@ -133,7 +133,7 @@ func TestANodeReceivesOnlyItsOwnTasksOfAnIsolatedNetwork(t *testing.T) {
 		c.Must(clustertest.PutService(200+n, fmt.Sprint("web", n), 1, clustertest.Attachment(70, 200+n)), clustertest.CreateTask(1000+n, 200+n, 1+n%nodes, 70))
 	}
 	shared := &Networks{store: c.Store}
-	v, agent := shared.Open(clustertest.ID(1), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := shared.Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	if n := agent.receive(t.Fatalf, v, true); n != 2*perNode+2 {
 		t.Errorf("the node receives %d objects, want %d tasks, their services, the network and the data path", n, perNode)
 	}
@@ -159,7 +159,7 @@ func TestTheNamesOfServicesWithoutTasksAreKnown(t *testing.T) {
 		clustertest.PutService(60, "virtual", 1, clustertest.Attachment(70, 200)),
 		clustertest.PutService(61, "round-robin", 1), putAliases(61, 1, membership(70)),
 		clustertest.PutService(62, "elsewhere", 1, clustertest.Attachment(71, 200)), putAliases(62, 1, membership(71)))
-	v := (&Networks{store: c.Store}).Open(clustertest.ID(1), 2, nil)
+	v := (&Networks{store: c.Store}).Open(clustertest.ID(1), nil)
 	agent := receivedNetworks{}
 	agent.receive(t.Fatalf, v, true)
 	for service, want := range map[int]bool{50: true, 60: true, 61: true, 62: false} {
@@ -176,7 +176,7 @@ func TestAServiceThatIsBeingRemovedHasNoName(t *testing.T) {
 	c := clustertest.New(t.Fatalf, 1, 0, 1)
 	former := clustertest.PutService(50, "web", 1, clustertest.Attachment(70, 200))
 	c.Must(former, clustertest.CreateTask(100, 50, 1, 70))
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	agent.receive(t.Fatalf, v, true)
 	former.GetPutService().Removing = true
 	c.Must(former, clustertest.PutService(51, "web", 1, clustertest.Attachment(70, 201)), clustertest.CreateTask(101, 51, 1, 70))

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/sickness"
@@ -206,9 +205,8 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	for _, a := range t.Attachments {
 		m.Attachments = append(m.Attachments, a.Proto())
 	}
-	if ports := snap.Service(t.Service).GetSpec().GetPorts(); len(ports) > 0 {
+	if len(snap.Service(t.Service).GetSpec().GetPorts()) > 0 {
 		m.PublishedAddress = publishedAddress(snap, t.Attachments)
-		m.OnOlderNode = node.level < featurelevel.Sixth && slices.ContainsFunc(ports, portspec.IsLimited)
 	}
 	return m
 }

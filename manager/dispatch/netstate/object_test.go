@@ -18,7 +18,7 @@ func TestAChangeOfANetworkIsEncodedOnceForAllSessions(t *testing.T) {
 	shared, sessions := &Networks{store: c.Store}, make([]*Session, nodes)
 	for n := range sessions {
 		c.Must(clustertest.CreateTask(101+n, 50, n+1, 70))
-		sessions[n] = shared.Open(clustertest.ID(n+1), 2, make(chan struct{}, 1))
+		sessions[n] = shared.Open(clustertest.ID(n+1), make(chan struct{}, 1))
 	}
 	check := func(what string, whole bool, tasks int) {
 		t.Helper()
@@ -95,7 +95,7 @@ func TestTasksAreStoppingWhileTheirHostShutsDown(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t.Fatalf, 2, 1, 1)
 	c.Must(clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 50, 2, 70), report(101, 1, taskstate.Running))
-	v := (&Networks{store: c.Store}).Open(clustertest.ID(2), 2, make(chan struct{}, 1))
+	v := (&Networks{store: c.Store}).Open(clustertest.ID(2), make(chan struct{}, 1))
 	agent := receivedNetworks{}
 	check := func(what string, ready, stopping bool) {
 		t.Helper()

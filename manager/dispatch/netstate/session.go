@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
@@ -64,14 +63,9 @@ func (n nodeNetworks) find(k objectKey) *networkObject {
 
 // A Session has the network state that one session has sent.
 type Session struct {
-	networks        *Networks
-	node            id.ID
-	accepted        bool // by the agent
-	acceptsTeams    bool
-	acceptsFloating bool
-	acceptsLimits   bool
-	probesNeighbors bool
-	wake            chan<- struct{} // of the session
+	networks *Networks
+	node     id.ID
+	wake     chan<- struct{} // of the session
 
 	// current has the sets that Refresh has read. Only the session's goroutine writes it,
 	// and it holds networks.mu to do so.
@@ -87,14 +81,10 @@ type Session struct {
 	unsentAt int64 // the same for the first change after sent
 }
 
-// Open returns the state of a new session of a node, whose agent has a feature level. Networks sends to wake, without
-// waiting, when the session has changes. The caller must close the result.
-func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Session {
-	s := &Session{
-		networks: n, node: node, wake: wake, accepted: agentLevel >= featurelevel.Second,
-		acceptsTeams: agentLevel >= featurelevel.Fourth, acceptsFloating: agentLevel >= featurelevel.Fifth,
-		acceptsLimits: agentLevel >= featurelevel.Sixth, probesNeighbors: agentLevel >= featurelevel.Sixth,
-	}
+// Open returns the state of a new session of a node. Networks sends to wake, without waiting, when the session has changes.
+// The caller must close the result.
+func (n *Networks) Open(node id.ID, wake chan<- struct{}) *Session {
+	s := &Session{networks: n, node: node, wake: wake}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.sessions == nil {
@@ -115,9 +105,6 @@ func (s *Session) Close() {
 // are those that the session has taken from its watch. With whole, the session sends all tasks.
 func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
 	n := s.networks
-	if !s.accepted {
-		return n.store.Snapshot()
-	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	snap := n.update()
@@ -135,16 +122,10 @@ func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
 	}
 	number := snap.Node(s.node).GetNumber()
 	current := n.ofNode(number)
-	if s.acceptsTeams {
-		current = append(current, n.forTeams(number)...)
-	}
-	if s.acceptsLimits {
-		current = append(current, n.forLimits(current)...)
-	}
-	if s.probesNeighbors {
-		scope := networkScope{kind: neighborsOfNode, node: number}
-		current, s.neighbors = append(current, nodeNetwork{scope, n.sets[scope]}), n.neighbors.byNode[number]
-	}
+	current = append(current, n.forTeams(number)...)
+	current = append(current, n.forLimits(current)...)
+	scope := networkScope{kind: neighborsOfNode, node: number}
+	current, s.neighbors = append(current, nodeNetwork{scope, n.sets[scope]}), n.neighbors.byNode[number]
 	if s.changedAt == 0 && !slices.Equal(s.current, current) { // this session reads the change first
 		s.changedAt = n.changedAt
 	}
@@ -195,7 +176,7 @@ func (s *Session) nextDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
 
 // floatingAddresses returns those that the node serves. Package dispatch wakes the session when the cluster or the node changes.
 func (s *Session) floatingAddresses(snap *store.Snapshot) (out []*dispatchv1.FloatingAddress) {
-	if !s.acceptsFloating || s.number == 0 {
+	if s.number == 0 {
 		return nil
 	}
 	for _, a := range snap.Cluster().GetFloatingAddresses() {

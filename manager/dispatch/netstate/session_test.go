@@ -5,7 +5,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/dispatch/clustertest"
 )
 
@@ -17,7 +16,7 @@ func TestANodeThatJoinsANetworkEncodesNoTaskOfItsOtherNetworks(t *testing.T) {
 		c.Must(clustertest.PutNetwork(firstNetwork+n, false), clustertest.PutService(firstService+n, fmt.Sprint("web", n), 1),
 			clustertest.CreateTask(firstTask+n, firstService+n, 1, firstNetwork+n))
 	}
-	s := New(c.Store).Open(clustertest.ID(1), featurelevel.Fifth, make(chan struct{}, 1))
+	s := New(c.Store).Open(clustertest.ID(1), make(chan struct{}, 1))
 	defer s.Close()
 	snap := s.Refresh(nil, true)
 	s.sent = slices.DeleteFunc(slices.Clone(s.current), func(n nodeNetwork) bool { return n.scope.network == clustertest.ID(firstNetwork) })

@@ -27,7 +27,7 @@ func newStayingCluster(t *testing.T, isolated bool, ports ...uint32) *stayingClu
 	c.Must(clustertest.PutNetwork(70, isolated), clustertest.WithPorts(clustertest.PutService(50, "api", 1), ports...), clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 50, 2, 70))
 	c.networks = &Networks{store: c.Store, stay: stayTime}
 	for n := range 3 {
-		s := testSession{Session: c.networks.Open(clustertest.ID(n+1), 2, make(chan struct{}, 1)), agent: receivedNetworks{}}
+		s := testSession{Session: c.networks.Open(clustertest.ID(n+1), make(chan struct{}, 1)), agent: receivedNetworks{}}
 		s.agent.receive(t.Fatalf, s.Session, true)
 		c.sessions = append(c.sessions, s)
 	}

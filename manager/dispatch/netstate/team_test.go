@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	"github.com/skep-project/skep/manager/store"
@@ -15,9 +14,9 @@ import (
 )
 
 // follow opens a session of a node, and returns a function that returns what its agent has by then.
-func follow(t *testing.T, n *Networks, node int, level uint32) func() *dispatchv1.NetworkState {
+func follow(t *testing.T, n *Networks, node int) func() *dispatchv1.NetworkState {
 	t.Helper()
-	v, agent := n.Open(clustertest.ID(node), level, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := n.Open(clustertest.ID(node), make(chan struct{}, 1)), receivedNetworks{}
 	return func() *dispatchv1.NetworkState {
 		agent.receive(t.Fatalf, v, false)
 		s := &dispatchv1.NetworkState{}
@@ -39,7 +38,7 @@ func TestATeamPublishesOnlyItsOwnNamesInASharedNetwork(t *testing.T) {
 			&modelv1.NetworkMembership{Network: clustertest.ID(71).Bytes(), Aliases: all})
 		revision.GetPutRevision().Template.Container = &modelv1.ContainerSpec{Hostname: hostname}
 		c.Must(own, clustertest.PutService(50, "shop_web", 1), revision, clustertest.CreateTask(101, 50, 1, 70, 71))
-		received := follow(t, New(c.Store), 1, featurelevel.Fourth)
+		received := follow(t, New(c.Store), 1)
 		check := func(when string, public []string) {
 			s := received()
 			if m := s.GetServices()[0].GetMemberships(); !slices.Equal(m[0].GetAliases(), public) || !slices.Equal(m[1].GetAliases(), all) {
@@ -77,14 +76,14 @@ func TestOnlyANodeWithATaskOfATeamLearnsTheTeamAndAllHosts(t *testing.T) {
 	proxy.GetPutRevision().Template.HostPorts = clustertest.PublishedPorts(443)
 	c.Must(proxy, clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 51, 2, 70))
 	n := New(c.Store)
-	own, older, other := follow(t, n, 1, featurelevel.Fourth), follow(t, n, 1, featurelevel.Third), follow(t, n, 2, featurelevel.Fourth)
+	own, other := follow(t, n, 1), follow(t, n, 2)
 	check := func(when, want string) {
 		t.Helper()
 		if got := teamsAndHosts(own()); got != want {
 			t.Errorf("%s: the node has %q, want %q", when, got, want)
 		}
-		if got := teamsAndHosts(older()) + teamsAndHosts(other()); got != "" {
-			t.Errorf("%s: an older agent or another node has %q, want nothing", when, got)
+		if got := teamsAndHosts(other()); got != "" {
+			t.Errorf("%s: another node has %q, want nothing", when, got)
 		}
 	}
 	c.PutTeam(81, "bank", "node-port=22")
@@ -122,7 +121,7 @@ func TestWithheldNamesResolveOnlyInTheNetworksOfTheFormerTeam(t *testing.T) {
 	service := clustertest.PutService(50, "shop_web", 1)
 	service.GetPutService().WithheldNames = &modelv1.WithheldNames{Aliases: []string{"pay.example.com"}, Hostnames: []string{"db"}, OwnNetworks: [][]byte{own}}
 	c.Must(clustertest.PutNetwork(71, false), service, revision, clustertest.CreateTask(101, 50, 1, 70, 71))
-	s := follow(t, New(c.Store), 1, featurelevel.Fourth)()
+	s := follow(t, New(c.Store), 1)()
 	m, task := s.GetServices()[0].GetMemberships(), s.GetTasks()[0]
 	if got, want := fmt.Sprint(m[0].GetAliases(), m[1].GetAliases(), task.GetHostname(), task.GetTeamHostname()), "[shop-api] [Pay.example.com shop-api DB]"; got != want {
 		t.Errorf("got the names %s, want %s", got, want)
@@ -138,7 +137,7 @@ func TestTheHostPortOfAReplacedTaskOnALostNodeIsClosedToTeams(t *testing.T) {
 	c.Must(proxy, clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 51, 2, 70), report(102, 2, taskstate.Running))
 	c.PutTeam(80, "service0", "node-port=9100")
 	c.PutTeam(81, "service1", "node-port=9100")
-	own := follow(t, New(c.Store), 1, featurelevel.Fifth)
+	own := follow(t, New(c.Store), 1)
 	lost := clustertest.SeeNode(2, "10.9.0.2", "10.9.0.2:4000")
 	lost.GetNodeObservation().Status.State = modelv1.NodeState_NODE_STATE_DOWN
 	c.Must(lost, stopTask(102))

@@ -14,7 +14,7 @@ func TestAnUnresponsiveTaskIsReadyUntilItsProgramHasEnded(t *testing.T) {
 	t.Parallel()
 	c, task := clustertest.New(t.Fatalf, 2, 1, 1), clustertest.ID(101).Bytes()
 	c.Must(clustertest.CreateTask(100, 50, 1, 70), clustertest.CreateTask(101, 50, 2, 70), report(101, 2, taskstate.Running))
-	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), 2, make(chan struct{}, 1)), receivedNetworks{}
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(1), make(chan struct{}, 1)), receivedNetworks{}
 	for _, ended := range []bool{false, true} {
 		c.Must(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node:   clustertest.ID(2).Bytes(),

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -75,18 +74,14 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 			// Keep as many previous roots as the cross-signed chain covers.
 			former := append([]*modelv1.FormerRoot{{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross(), Until: until}}, root.GetFormer()...)
 			root.Former = former[:min(len(former), len(root.GetVia())/2)]
-			if featurelevel.OfCluster(cl) >= featurelevel.Fourth {
-				all := append(root.GetAncestors(), &modelv1.RootLink{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross()})
-				root.Ancestors = all[max(0, len(all)-ca.MaxAncestors):]
-			}
+			all := append(root.GetAncestors(), &modelv1.RootLink{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross()})
+			root.Ancestors = all[max(0, len(all)-ca.MaxAncestors):]
 		}
 		root.Certificates = root.GetCertificates()[:1]
 		root.Trust++
 		root.Last = &modelv1.RootRotationEnd{Id: r.GetId(), Outcome: outcome, StartedAt: r.GetStartedAt(), EndedAt: now.UnixNano(),
-			Stragglers: c.stragglers, LeftBehind: c.behind}
-		if last := root.GetLast(); featurelevel.OfCluster(cl) >= featurelevel.Fifth {
-			last.Nodes, last.Trusting, last.Renewed, last.Users, last.UsersRenewed = c.nodes, c.trusting, c.renewed, c.users, c.usersRenewed
-		}
+			Stragglers: c.stragglers, LeftBehind: c.behind,
+			Nodes: c.nodes, Trusting: c.trusting, Renewed: c.renewed, Users: c.users, UsersRenewed: c.usersRenewed}
 		root.Rotation = nil
 	}}
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/issue"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/store"
@@ -472,18 +471,15 @@ func TestExternalRootKeyIsNotStored(t *testing.T) {
 	}
 }
 
-func TestTheResultOfARotationHasItsNumbersFromLevel5(t *testing.T) {
+func TestTheResultOfARotationHasItsNumbers(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[uint32]uint64{featurelevel.Fourth: 0, featurelevel.Fifth: 2} {
-		tc := newTestCluster(t, 1, 1)
-		tc.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
-		tc.must(tc.begin(&controlv1.RotateRootRequest{}))
-		for range 2 {
-			tc.follow(1, 2)
-			tc.step()
-		}
-		if got := tc.root().GetLast(); got == nil || got.GetNodes() != want || got.GetRenewed() != want {
-			t.Errorf("level %d: got %v, want %d renewed nodes", level, got, want)
-		}
+	tc := newTestCluster(t, 1, 1)
+	tc.must(tc.begin(&controlv1.RotateRootRequest{}))
+	for range 2 {
+		tc.follow(1, 2)
+		tc.step()
+	}
+	if got := tc.root().GetLast(); got == nil || got.GetNodes() != 2 || got.GetRenewed() != 2 {
+		t.Errorf("got %v, want 2 renewed nodes", got)
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/keys"
@@ -78,7 +77,7 @@ func StartScheduled(ctx context.Context, db *store.DB, log *slog.Logger, create 
 			if err := Begin(c, msg, next, scheduledBy, tx.Base().Now().UnixNano()); err != nil {
 				return err
 			}
-			c.Root.Rotation.WaitsForLogins = featurelevel.OfCluster(c) >= featurelevel.Fifth
+			c.Root.Rotation.WaitsForLogins = true
 			return tx.PutCluster(c)
 		}}
 	})

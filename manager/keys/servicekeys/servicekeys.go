@@ -13,16 +13,15 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca/serviceca"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// Ensure creates the CA unless the swarm has one, or has a feature level at which no service can get an identity.
+// Ensure creates the CA unless the swarm has one.
 func Ensure(ctx context.Context, db *store.DB) error {
-	if snap := db.Snapshot(); snap.Cluster().GetServiceCa() != nil || snap.FeatureLevel() < featurelevel.Fourth {
+	if db.Snapshot().Cluster().GetServiceCa() != nil {
 		return nil
 	}
 	keys, err := serviceca.NewKeys(time.Now())

@@ -2700,7 +2700,7 @@ type UpdateNodeRequest struct {
 	// With witness: the node replaces the present witness.
 	ReplaceWitness bool `protobuf:"varint,11,opt,name=replace_witness,json=replaceWitness,proto3" json:"replace_witness,omitempty"`
 	// Time for which running tasks that must leave the node wait for their successors, in nanoseconds. Negative: for ever.
-	// Absent: ClusterSpec.drain_deadline. Below feature level 4, the tasks stop at once.
+	// Absent: ClusterSpec.drain_deadline.
 	Deadline *int64 `protobuf:"varint,12,opt,name=deadline,proto3,oneof" json:"deadline,omitempty"`
 	// The tasks leave the node even if that takes a service below its min_available. Otherwise such a request is refused.
 	Force         bool `protobuf:"varint,13,opt,name=force,proto3" json:"force,omitempty"`
@@ -3370,10 +3370,12 @@ type CreateServiceRequest struct {
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,4,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// Networks of the containers, in addition to those in the template.
 	Networks []*NetworkRef `protobuf:"bytes,5,rep,name=networks,proto3" json:"networks,omitempty"`
-	// See Service.docker_spelling. The managers ignore it below feature level 3.
+	// See Service.docker_spelling.
 	DockerSpelling []byte `protobuf:"bytes,6,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set if the request is a part of the deployment of a stack.
+	Stack         *StackContext `protobuf:"bytes,1000,opt,name=stack,proto3" json:"stack,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateServiceRequest) Reset() {
@@ -3448,6 +3450,122 @@ func (x *CreateServiceRequest) GetDockerSpelling() []byte {
 	return nil
 }
 
+func (x *CreateServiceRequest) GetStack() *StackContext {
+	if x != nil {
+		return x.Stack
+	}
+	return nil
+}
+
+// A StackContext describes the other services of a deployment, so that the decisions about volumes do not depend on the order
+// of its requests.
+type StackContext struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The services that may share a volume, as they will be after the deployment. At most 1000.
+	Services []*PlannedService `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`
+	// Names of the services that have left the stack files.
+	LeftServices  []string `protobuf:"bytes,2,rep,name=left_services,json=leftServices,proto3" json:"left_services,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StackContext) Reset() {
+	*x = StackContext{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StackContext) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StackContext) ProtoMessage() {}
+
+func (x *StackContext) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StackContext.ProtoReflect.Descriptor instead.
+func (*StackContext) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *StackContext) GetServices() []*PlannedService {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *StackContext) GetLeftServices() []string {
+	if x != nil {
+		return x.LeftServices
+	}
+	return nil
+}
+
+// A PlannedService needs only its name, labels, mode, schedule, mounts, placement, reservations and host ports.
+type PlannedService struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Spec          *v1.ServiceSpec        `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	Template      *v1.TaskTemplate       `protobuf:"bytes,2,opt,name=template,proto3" json:"template,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlannedService) Reset() {
+	*x = PlannedService{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedService) ProtoMessage() {}
+
+func (x *PlannedService) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedService.ProtoReflect.Descriptor instead.
+func (*PlannedService) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *PlannedService) GetSpec() *v1.ServiceSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *PlannedService) GetTemplate() *v1.TaskTemplate {
+	if x != nil {
+		return x.Template
+	}
+	return nil
+}
+
 // NetworkRef connects the tasks of a service to a network.
 type NetworkRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3462,7 +3580,7 @@ type NetworkRef struct {
 
 func (x *NetworkRef) Reset() {
 	*x = NetworkRef{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +3592,7 @@ func (x *NetworkRef) String() string {
 func (*NetworkRef) ProtoMessage() {}
 
 func (x *NetworkRef) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3487,7 +3605,7 @@ func (x *NetworkRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkRef.ProtoReflect.Descriptor instead.
 func (*NetworkRef) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NetworkRef) GetRef() string {
@@ -3514,7 +3632,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3644,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3657,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreateServiceResponse) GetId() []byte {
@@ -3581,14 +3699,16 @@ type ServiceView struct {
 	// The image of template, and then the other images that tasks have. Empty: the swarm has no rules for images.
 	Images []*ImageVerdict `protobuf:"bytes,11,rep,name=images,proto3" json:"images,omitempty"`
 	// Absent: template has no identity. If each task gets its host name, dns_names has that name with its placeholders.
-	Identity      *v1.ServiceNames `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`
+	Identity *v1.ServiceNames `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`
+	// Absent: no running task of template writes its data to the wrong place.
+	MountFault    *MountFault `protobuf:"bytes,13,opt,name=mount_fault,json=mountFault,proto3" json:"mount_fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceView) Reset() {
 	*x = ServiceView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3600,7 +3720,7 @@ func (x *ServiceView) String() string {
 func (*ServiceView) ProtoMessage() {}
 
 func (x *ServiceView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3613,7 +3733,7 @@ func (x *ServiceView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceView.ProtoReflect.Descriptor instead.
 func (*ServiceView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ServiceView) GetService() *v1.Service {
@@ -3700,6 +3820,78 @@ func (x *ServiceView) GetIdentity() *v1.ServiceNames {
 	return nil
 }
 
+func (x *ServiceView) GetMountFault() *MountFault {
+	if x != nil {
+		return x.MountFault
+	}
+	return nil
+}
+
+// MountFault states that a task has filled a VOLUME of its image while its named volume is still empty.
+type MountFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Names both paths.
+	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// The command that mounts the named volume at the path of the VOLUME.
+	Command string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
+	// The version of the service that has introduced these mounts. The fault fails only the command that has written this
+	// version. 0: a later change has kept the mounts.
+	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountFault) Reset() {
+	*x = MountFault{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountFault) ProtoMessage() {}
+
+func (x *MountFault) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountFault.ProtoReflect.Descriptor instead.
+func (*MountFault) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *MountFault) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *MountFault) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *MountFault) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // NetworkSummary contains the data of a network that is shown with a service.
 type NetworkSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3714,7 +3906,7 @@ type NetworkSummary struct {
 
 func (x *NetworkSummary) Reset() {
 	*x = NetworkSummary{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3918,7 @@ func (x *NetworkSummary) String() string {
 func (*NetworkSummary) ProtoMessage() {}
 
 func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3931,7 @@ func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSummary.ProtoReflect.Descriptor instead.
 func (*NetworkSummary) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NetworkSummary) GetId() []byte {
@@ -3780,7 +3972,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3984,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3997,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListServicesRequest) GetFilter() *Filter {
@@ -3833,7 +4025,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +4037,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +4050,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceView {
@@ -3884,7 +4076,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4088,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4101,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3928,7 +4120,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4132,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4145,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GetServiceResponse) GetService() *ServiceView {
@@ -3993,13 +4185,15 @@ type UpdateServiceRequest struct {
 	// Only with rollback: skip the revisions that differ only in the versions of secrets and configs, and return to the
 	// release before them. The service gets the current version of each secret and config of that release.
 	PreviousRelease bool `protobuf:"varint,22,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set if the request is a part of the deployment of a stack.
+	Stack         *StackContext `protobuf:"bytes,1000,opt,name=stack,proto3" json:"stack,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4205,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4218,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UpdateServiceRequest) GetRequestId() []byte {
@@ -4118,6 +4312,13 @@ func (x *UpdateServiceRequest) GetPreviousRelease() bool {
 	return false
 }
 
+func (x *UpdateServiceRequest) GetStack() *StackContext {
+	if x != nil {
+		return x.Stack
+	}
+	return nil
+}
+
 type UpdateServiceResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4131,7 +4332,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4143,7 +4344,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4156,7 +4357,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UpdateServiceResponse) GetId() []byte {
@@ -4197,7 +4398,7 @@ type RemoveServiceRequest struct {
 
 func (x *RemoveServiceRequest) Reset() {
 	*x = RemoveServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +4410,7 @@ func (x *RemoveServiceRequest) String() string {
 func (*RemoveServiceRequest) ProtoMessage() {}
 
 func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4222,7 +4423,7 @@ func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RemoveServiceRequest) GetRequestId() []byte {
@@ -4248,7 +4449,7 @@ type RemoveServiceResponse struct {
 
 func (x *RemoveServiceResponse) Reset() {
 	*x = RemoveServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4461,7 @@ func (x *RemoveServiceResponse) String() string {
 func (*RemoveServiceResponse) ProtoMessage() {}
 
 func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4474,7 @@ func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoveServiceResponse) GetId() []byte {
@@ -4293,7 +4494,7 @@ type CreateNetworkRequest struct {
 
 func (x *CreateNetworkRequest) Reset() {
 	*x = CreateNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4506,7 @@ func (x *CreateNetworkRequest) String() string {
 func (*CreateNetworkRequest) ProtoMessage() {}
 
 func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4519,7 @@ func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CreateNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CreateNetworkRequest) GetRequestId() []byte {
@@ -4346,7 +4547,7 @@ type CreateNetworkResponse struct {
 
 func (x *CreateNetworkResponse) Reset() {
 	*x = CreateNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4559,7 @@ func (x *CreateNetworkResponse) String() string {
 func (*CreateNetworkResponse) ProtoMessage() {}
 
 func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4572,7 @@ func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CreateNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CreateNetworkResponse) GetId() []byte {
@@ -4398,7 +4599,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4611,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4624,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListNetworksRequest) GetFilter() *Filter {
@@ -4452,7 +4653,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4464,7 +4665,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4477,7 +4678,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*v1.Network {
@@ -4503,7 +4704,7 @@ type GetNetworkRequest struct {
 
 func (x *GetNetworkRequest) Reset() {
 	*x = GetNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4515,7 +4716,7 @@ func (x *GetNetworkRequest) String() string {
 func (*GetNetworkRequest) ProtoMessage() {}
 
 func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4528,7 +4729,7 @@ func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkRequest.ProtoReflect.Descriptor instead.
 func (*GetNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetNetworkRequest) GetRef() string {
@@ -4547,7 +4748,7 @@ type GetNetworkResponse struct {
 
 func (x *GetNetworkResponse) Reset() {
 	*x = GetNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4760,7 @@ func (x *GetNetworkResponse) String() string {
 func (*GetNetworkResponse) ProtoMessage() {}
 
 func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4773,7 @@ func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkResponse.ProtoReflect.Descriptor instead.
 func (*GetNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetNetworkResponse) GetNetwork() *v1.Network {
@@ -4592,7 +4793,7 @@ type RemoveNetworkRequest struct {
 
 func (x *RemoveNetworkRequest) Reset() {
 	*x = RemoveNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4604,7 +4805,7 @@ func (x *RemoveNetworkRequest) String() string {
 func (*RemoveNetworkRequest) ProtoMessage() {}
 
 func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4617,7 +4818,7 @@ func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RemoveNetworkRequest) GetRequestId() []byte {
@@ -4643,7 +4844,7 @@ type RemoveNetworkResponse struct {
 
 func (x *RemoveNetworkResponse) Reset() {
 	*x = RemoveNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4655,7 +4856,7 @@ func (x *RemoveNetworkResponse) String() string {
 func (*RemoveNetworkResponse) ProtoMessage() {}
 
 func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4668,7 +4869,7 @@ func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RemoveNetworkResponse) GetId() []byte {
@@ -4690,7 +4891,7 @@ type CreateSecretRequest struct {
 
 func (x *CreateSecretRequest) Reset() {
 	*x = CreateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4903,7 @@ func (x *CreateSecretRequest) String() string {
 func (*CreateSecretRequest) ProtoMessage() {}
 
 func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +4916,7 @@ func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretRequest.ProtoReflect.Descriptor instead.
 func (*CreateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreateSecretRequest) GetRequestId() []byte {
@@ -4748,7 +4949,7 @@ type CreateSecretResponse struct {
 
 func (x *CreateSecretResponse) Reset() {
 	*x = CreateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4760,7 +4961,7 @@ func (x *CreateSecretResponse) String() string {
 func (*CreateSecretResponse) ProtoMessage() {}
 
 func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4773,7 +4974,7 @@ func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretResponse.ProtoReflect.Descriptor instead.
 func (*CreateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateSecretResponse) GetId() []byte {
@@ -4793,7 +4994,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4805,7 +5006,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4818,7 +5019,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListSecretsRequest) GetFilter() *Filter {
@@ -4849,7 +5050,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +5062,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +5075,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*v1.File {
@@ -4907,7 +5108,7 @@ type GetSecretRequest struct {
 
 func (x *GetSecretRequest) Reset() {
 	*x = GetSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4919,7 +5120,7 @@ func (x *GetSecretRequest) String() string {
 func (*GetSecretRequest) ProtoMessage() {}
 
 func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4932,7 +5133,7 @@ func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GetSecretRequest) GetRef() string {
@@ -4953,7 +5154,7 @@ type GetSecretResponse struct {
 
 func (x *GetSecretResponse) Reset() {
 	*x = GetSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4965,7 +5166,7 @@ func (x *GetSecretResponse) String() string {
 func (*GetSecretResponse) ProtoMessage() {}
 
 func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4978,7 +5179,7 @@ func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetSecretResponse) GetSecret() *v1.File {
@@ -5011,7 +5212,7 @@ type UpdateSecretRequest struct {
 
 func (x *UpdateSecretRequest) Reset() {
 	*x = UpdateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5224,7 @@ func (x *UpdateSecretRequest) String() string {
 func (*UpdateSecretRequest) ProtoMessage() {}
 
 func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5237,7 @@ func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *UpdateSecretRequest) GetRequestId() []byte {
@@ -5083,7 +5284,7 @@ type UpdateSecretResponse struct {
 
 func (x *UpdateSecretResponse) Reset() {
 	*x = UpdateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5296,7 @@ func (x *UpdateSecretResponse) String() string {
 func (*UpdateSecretResponse) ProtoMessage() {}
 
 func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5309,7 @@ func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretResponse.ProtoReflect.Descriptor instead.
 func (*UpdateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *UpdateSecretResponse) GetId() []byte {
@@ -5128,7 +5329,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5341,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5354,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RemoveSecretRequest) GetRequestId() []byte {
@@ -5181,7 +5382,7 @@ type RemoveSecretResponse struct {
 
 func (x *RemoveSecretResponse) Reset() {
 	*x = RemoveSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5193,7 +5394,7 @@ func (x *RemoveSecretResponse) String() string {
 func (*RemoveSecretResponse) ProtoMessage() {}
 
 func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5407,7 @@ func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretResponse.ProtoReflect.Descriptor instead.
 func (*RemoveSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RemoveSecretResponse) GetId() []byte {
@@ -5235,7 +5436,7 @@ type CreateConfigRequest struct {
 
 func (x *CreateConfigRequest) Reset() {
 	*x = CreateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5247,7 +5448,7 @@ func (x *CreateConfigRequest) String() string {
 func (*CreateConfigRequest) ProtoMessage() {}
 
 func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5260,7 +5461,7 @@ func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigRequest.ProtoReflect.Descriptor instead.
 func (*CreateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CreateConfigRequest) GetRequestId() []byte {
@@ -5293,7 +5494,7 @@ type CreateConfigResponse struct {
 
 func (x *CreateConfigResponse) Reset() {
 	*x = CreateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5506,7 @@ func (x *CreateConfigResponse) String() string {
 func (*CreateConfigResponse) ProtoMessage() {}
 
 func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5519,7 @@ func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigResponse.ProtoReflect.Descriptor instead.
 func (*CreateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateConfigResponse) GetId() []byte {
@@ -5338,7 +5539,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5350,7 +5551,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5363,7 +5564,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListConfigsRequest) GetFilter() *Filter {
@@ -5394,7 +5595,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5607,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5620,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*v1.File {
@@ -5452,7 +5653,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5665,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5678,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetConfigRequest) GetRef() string {
@@ -5498,7 +5699,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5510,7 +5711,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5523,7 +5724,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetConfigResponse) GetConfig() *v1.File {
@@ -5554,7 +5755,7 @@ type UpdateConfigRequest struct {
 
 func (x *UpdateConfigRequest) Reset() {
 	*x = UpdateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +5767,7 @@ func (x *UpdateConfigRequest) String() string {
 func (*UpdateConfigRequest) ProtoMessage() {}
 
 func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +5780,7 @@ func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigRequest.ProtoReflect.Descriptor instead.
 func (*UpdateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *UpdateConfigRequest) GetRequestId() []byte {
@@ -5619,7 +5820,7 @@ type UpdateConfigResponse struct {
 
 func (x *UpdateConfigResponse) Reset() {
 	*x = UpdateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5832,7 @@ func (x *UpdateConfigResponse) String() string {
 func (*UpdateConfigResponse) ProtoMessage() {}
 
 func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5845,7 @@ func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigResponse.ProtoReflect.Descriptor instead.
 func (*UpdateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UpdateConfigResponse) GetId() []byte {
@@ -5664,7 +5865,7 @@ type RemoveConfigRequest struct {
 
 func (x *RemoveConfigRequest) Reset() {
 	*x = RemoveConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5676,7 +5877,7 @@ func (x *RemoveConfigRequest) String() string {
 func (*RemoveConfigRequest) ProtoMessage() {}
 
 func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5689,7 +5890,7 @@ func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RemoveConfigRequest) GetRequestId() []byte {
@@ -5717,7 +5918,7 @@ type RemoveConfigResponse struct {
 
 func (x *RemoveConfigResponse) Reset() {
 	*x = RemoveConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +5930,7 @@ func (x *RemoveConfigResponse) String() string {
 func (*RemoveConfigResponse) ProtoMessage() {}
 
 func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +5943,7 @@ func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RemoveConfigResponse) GetId() []byte {
@@ -5776,7 +5977,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +5989,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5801,7 +6002,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -5845,7 +6046,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6058,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6071,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -5920,7 +6121,7 @@ type TaskView struct {
 
 func (x *TaskView) Reset() {
 	*x = TaskView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5932,7 +6133,7 @@ func (x *TaskView) String() string {
 func (*TaskView) ProtoMessage() {}
 
 func (x *TaskView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5945,7 +6146,7 @@ func (x *TaskView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskView.ProtoReflect.Descriptor instead.
 func (*TaskView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *TaskView) GetTask() *v1.Task {
@@ -6046,7 +6247,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6058,7 +6259,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6071,7 +6272,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListTasksRequest) GetFilter() *Filter {
@@ -6115,7 +6316,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6328,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6341,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskView {
@@ -6177,7 +6378,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6189,7 +6390,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6202,7 +6403,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -6252,7 +6453,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +6465,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +6478,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -6352,7 +6553,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6565,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6578,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -6429,7 +6630,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6441,7 +6642,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6454,7 +6655,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -6518,7 +6719,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6530,7 +6731,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6543,7 +6744,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -6606,7 +6807,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6618,7 +6819,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6631,7 +6832,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Event) GetType() string {
@@ -6700,7 +6901,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6712,7 +6913,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6725,7 +6926,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -6772,7 +6973,7 @@ type LoginResponse struct {
 
 func (x *LoginResponse) Reset() {
 	*x = LoginResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6784,7 +6985,7 @@ func (x *LoginResponse) String() string {
 func (*LoginResponse) ProtoMessage() {}
 
 func (x *LoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6797,7 +6998,7 @@ func (x *LoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
 func (*LoginResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LoginResponse) GetIssued() *IssuedUser {
@@ -6826,7 +7027,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +7039,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +7052,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -6912,7 +7113,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6924,7 +7125,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6937,7 +7138,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -6956,7 +7157,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6968,7 +7169,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6981,7 +7182,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -7004,7 +7205,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7217,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7230,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -7062,7 +7263,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7074,7 +7275,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7087,7 +7288,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -7106,7 +7307,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7118,7 +7319,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7131,7 +7332,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -7151,7 +7352,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7364,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7377,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -7202,7 +7403,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7214,7 +7415,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7227,7 +7428,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -7250,7 +7451,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7262,7 +7463,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7275,7 +7476,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -7315,7 +7516,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7528,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7541,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7360,7 +7561,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7573,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7586,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7411,7 +7612,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7423,7 +7624,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7436,7 +7637,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7458,7 +7659,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +7671,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7483,7 +7684,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7509,7 +7710,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7521,7 +7722,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7534,7 +7735,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7552,7 +7753,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7765,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7778,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 type ListManagersResponse struct {
@@ -7591,7 +7792,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7804,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7616,7 +7817,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7657,7 +7858,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7669,7 +7870,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7682,7 +7883,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -7776,7 +7977,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7788,7 +7989,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7801,7 +8002,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -7834,7 +8035,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7846,7 +8047,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7859,7 +8060,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -7883,7 +8084,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7895,7 +8096,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7908,7 +8109,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -7942,7 +8143,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8155,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7967,7 +8168,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -7988,7 +8189,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8201,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8214,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -8040,7 +8241,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8253,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8065,7 +8266,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -8091,7 +8292,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8103,7 +8304,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8116,7 +8317,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -8136,7 +8337,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8148,7 +8349,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8161,7 +8362,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -8189,7 +8390,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8201,7 +8402,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8214,7 +8415,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -8241,7 +8442,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8253,7 +8454,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8266,7 +8467,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -8294,7 +8495,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8306,7 +8507,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8319,7 +8520,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8344,7 +8545,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8356,7 +8557,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8369,7 +8570,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8389,7 +8590,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8401,7 +8602,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8414,7 +8615,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8457,7 +8658,7 @@ type UnsavedUnlockKey struct {
 
 func (x *UnsavedUnlockKey) Reset() {
 	*x = UnsavedUnlockKey{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8469,7 +8670,7 @@ func (x *UnsavedUnlockKey) String() string {
 func (*UnsavedUnlockKey) ProtoMessage() {}
 
 func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8482,7 +8683,7 @@ func (x *UnsavedUnlockKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsavedUnlockKey.ProtoReflect.Descriptor instead.
 func (*UnsavedUnlockKey) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *UnsavedUnlockKey) GetManager() string {
@@ -8514,7 +8715,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8526,7 +8727,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8539,7 +8740,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8580,7 +8781,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8592,7 +8793,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8605,7 +8806,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8633,7 +8834,7 @@ type ReserveUnlockKeyRequest struct {
 
 func (x *ReserveUnlockKeyRequest) Reset() {
 	*x = ReserveUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8846,7 @@ func (x *ReserveUnlockKeyRequest) String() string {
 func (*ReserveUnlockKeyRequest) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8658,7 +8859,7 @@ func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ReserveUnlockKeyRequest) GetJob() []byte {
@@ -8683,7 +8884,7 @@ type ReserveUnlockKeyResponse struct {
 
 func (x *ReserveUnlockKeyResponse) Reset() {
 	*x = ReserveUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8695,7 +8896,7 @@ func (x *ReserveUnlockKeyResponse) String() string {
 func (*ReserveUnlockKeyResponse) ProtoMessage() {}
 
 func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8708,7 +8909,7 @@ func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 type ReadAuditRequest struct {
@@ -8733,7 +8934,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8745,7 +8946,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8758,7 +8959,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8829,7 +9030,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8841,7 +9042,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8854,7 +9055,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8904,7 +9105,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8916,7 +9117,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8929,7 +9130,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8973,7 +9174,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8985,7 +9186,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8998,7 +9199,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -9042,7 +9243,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9054,7 +9255,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9067,7 +9268,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -9122,7 +9323,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9335,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[143]
+	mi := &file_skep_control_v1_control_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9348,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -9175,7 +9376,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9187,7 +9388,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[144]
+	mi := &file_skep_control_v1_control_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9200,7 +9401,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -9317,7 +9518,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9329,7 +9530,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[145]
+	mi := &file_skep_control_v1_control_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9342,7 +9543,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{145}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -9376,7 +9577,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9388,7 +9589,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[146]
+	mi := &file_skep_control_v1_control_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9401,7 +9602,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{146}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -9430,7 +9631,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9442,7 +9643,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[147]
+	mi := &file_skep_control_v1_control_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9455,7 +9656,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{147}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9595,16 +9796,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\"O\n" +
 	"\x19RaiseFeatureLevelResponse\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
-	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\x8b\x03\n" +
+	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xc9\x02\n" +
 	"\x14UpdateClusterRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
 	"\x04spec\x18\x03 \x01(\v2\x1a.skep.model.v1.ClusterSpecR\x04spec\x125\n" +
-	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12+\n" +
-	"\fretry_backup\x18\x15 \x01(\bB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\vretryBackup\x12_\n" +
-	"\radd_addresses\x18\x16 \x03(\v2\x1e.skep.model.v1.FloatingAddressB\x1a\xa8\xbb\x18\x05\xba\xbb\x18\x12a floating addressR\faddAddresses\x12E\n" +
-	"\x10remove_addresses\x18\x17 \x03(\tB\x1a\xa8\xbb\x18\x05\xba\xbb\x18\x12a floating addressR\x0fremoveAddresses\"I\n" +
+	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12!\n" +
+	"\fretry_backup\x18\x15 \x01(\bR\vretryBackup\x12C\n" +
+	"\radd_addresses\x18\x16 \x03(\v2\x1e.skep.model.v1.FloatingAddressR\faddAddresses\x12)\n" +
+	"\x10remove_addresses\x18\x17 \x03(\tR\x0fremoveAddresses\"I\n" +
 	"\x15UpdateClusterResponse\x120\n" +
 	"\acluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterR\acluster\">\n" +
 	"\x13GetJoinTokenRequest\x12'\n" +
@@ -9636,14 +9837,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x18REACHABILITY_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REACHABILITY_UNKNOWN\x10\x01\x12\x1c\n" +
 	"\x18REACHABILITY_UNREACHABLE\x10\x02\x12\x1a\n" +
-	"\x16REACHABILITY_REACHABLE\x10\x03\"x\n" +
+	"\x16REACHABILITY_REACHABLE\x10\x03\"n\n" +
 	"\x10ListNodesRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"0\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"0\n" +
 	"\x04Page\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\rR\x04size\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\fR\x05after\"\xf3\x02\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\"\xe9\x02\n" +
 	"\x06Filter\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
@@ -9656,8 +9857,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05modes\x18\t \x03(\tR\x05modes\x12\x1f\n" +
 	"\vnode_labels\x18\n" +
 	" \x03(\tR\n" +
-	"nodeLabels\x12$\n" +
-	"\bnetworks\x18\v \x03(\tB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\bnetworks\"w\n" +
+	"nodeLabels\x12\x1a\n" +
+	"\bnetworks\x18\v \x03(\tR\bnetworks\"w\n" +
 	"\x11ListNodesResponse\x12/\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x19.skep.control.v1.NodeViewR\x05nodes\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\x12\x1b\n" +
@@ -9695,7 +9896,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"node_names\x18\x02 \x03(\v28.skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntryR\tnodeNames\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xeb\x04\n" +
 	"\x11UpdateNodeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9707,12 +9908,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"labels_add\x18\x06 \x03(\v21.skep.control.v1.UpdateNodeRequest.LabelsAddEntryR\tlabelsAdd\x12\x1b\n" +
 	"\tlabels_rm\x18\a \x03(\tR\blabelsRm\x12\x17\n" +
 	"\x04name\x18\b \x01(\tH\x02R\x04name\x88\x01\x01\x12\x16\n" +
-	"\x06revoke\x18\t \x01(\bR\x06revoke\x120\n" +
+	"\x06revoke\x18\t \x01(\bR\x06revoke\x12\x1d\n" +
 	"\awitness\x18\n" +
-	" \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessH\x03R\awitness\x88\x01\x01\x12:\n" +
-	"\x0freplace_witness\x18\v \x01(\bB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessR\x0ereplaceWitness\x12)\n" +
-	"\bdeadline\x18\f \x01(\x03B\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01H\x04R\bdeadline\x88\x01\x01\x12\x1e\n" +
-	"\x05force\x18\r \x01(\bB\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01R\x05force\x1a<\n" +
+	" \x01(\bH\x03R\awitness\x88\x01\x01\x12'\n" +
+	"\x0freplace_witness\x18\v \x01(\bR\x0ereplaceWitness\x12\x1f\n" +
+	"\bdeadline\x18\f \x01(\x03H\x04R\bdeadline\x88\x01\x01\x12\x14\n" +
+	"\x05force\x18\r \x01(\bR\x05force\x1a<\n" +
 	"\x0eLabelsAddEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\a\n" +
@@ -9726,11 +9927,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\v2\x19.skep.control.v1.NodeViewR\x04node\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x1c\n" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12(\n" +
-	"\x10deadline_is_soft\x18\x04 \x01(\bR\x0edeadlineIsSoft\"\x9f\x01\n" +
+	"\x10deadline_is_soft\x18\x04 \x01(\bR\x0edeadlineIsSoft\"\x95\x01\n" +
 	"\x12PreviewNodeRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12?\n" +
-	"\favailability\x18\x02 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\x12)\n" +
-	"\bdeadline\x18\x03 \x01(\x03B\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01H\x00R\bdeadline\x88\x01\x01B\v\n" +
+	"\favailability\x18\x02 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\x12\x1f\n" +
+	"\bdeadline\x18\x03 \x01(\x03H\x00R\bdeadline\x88\x01\x01B\v\n" +
 	"\t_deadline\"\x80\x01\n" +
 	"\x13PreviewNodeResponse\x121\n" +
 	"\aeffects\x18\x01 \x03(\v2\x17.skep.control.v1.EffectR\aeffects\x12\x1a\n" +
@@ -9753,22 +9954,29 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"@\n" +
 	"\x12RemoveNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xdf\x02\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x82\x03\n" +
 	"\x14CreateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12.\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x03 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12@\n" +
-	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12J\n" +
-	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\bnetworks\x121\n" +
-	"\x0fdocker_spelling\x18\x06 \x01(\fB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0edockerSpelling\"8\n" +
+	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x127\n" +
+	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefR\bnetworks\x12'\n" +
+	"\x0fdocker_spelling\x18\x06 \x01(\fR\x0edockerSpelling\x12>\n" +
+	"\x05stack\x18\xe8\a \x01(\v2\x1d.skep.control.v1.StackContextB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x05stack\"p\n" +
+	"\fStackContext\x12;\n" +
+	"\bservices\x18\x01 \x03(\v2\x1f.skep.control.v1.PlannedServiceR\bservices\x12#\n" +
+	"\rleft_services\x18\x02 \x03(\tR\fleftServices\"y\n" +
+	"\x0ePlannedService\x12.\n" +
+	"\x04spec\x18\x01 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
+	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\"8\n" +
 	"\n" +
 	"NetworkRef\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x99\x04\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xd7\x04\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -9782,16 +9990,23 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\bleft_out\x18\n" +
 	" \x01(\x04R\aleftOut\x125\n" +
 	"\x06images\x18\v \x03(\v2\x1d.skep.control.v1.ImageVerdictR\x06images\x127\n" +
-	"\bidentity\x18\f \x01(\v2\x1b.skep.model.v1.ServiceNamesR\bidentity\"b\n" +
+	"\bidentity\x18\f \x01(\v2\x1b.skep.model.v1.ServiceNamesR\bidentity\x12<\n" +
+	"\vmount_fault\x18\r \x01(\v2\x1b.skep.control.v1.MountFaultR\n" +
+	"mountFault\"Z\n" +
+	"\n" +
+	"MountFault\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"b\n" +
 	"\x0eNetworkSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\asubnets\x18\x03 \x03(\tR\asubnets\x12\x12\n" +
-	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\"{\n" +
+	"\x04ipv6\x18\x04 \x01(\bR\x04ipv6\"q\n" +
 	"\x13ListServicesRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"m\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"m\n" +
 	"\x14ListServicesResponse\x128\n" +
 	"\bservices\x18\x01 \x03(\v2\x1c.skep.control.v1.ServiceViewR\bservices\x12\x1b\n" +
 	"\tnext_page\x18\n" +
@@ -9799,7 +10014,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11GetServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"L\n" +
 	"\x12GetServiceResponse\x126\n" +
-	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xb9\x05\n" +
+	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xe2\x04\n" +
 	"\x14UpdateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -9808,15 +10023,16 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04spec\x18\x04 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x05 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12\x1a\n" +
 	"\brollback\x18\x06 \x01(\bR\brollback\x12@\n" +
-	"\rregistry_auth\x18\a \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12P\n" +
-	"\x0flatest_defaults\x18\b \x01(\bB'\xa8\xbb\x18\x02\xba\xbb\x18\x1fa change to the latest defaultsR\x0elatestDefaults\x122\n" +
-	"\vnetworks_rm\x18\t \x03(\tB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\n" +
-	"networksRm\x12Q\n" +
+	"\rregistry_auth\x18\a \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12'\n" +
+	"\x0flatest_defaults\x18\b \x01(\bR\x0elatestDefaults\x12\x1f\n" +
+	"\vnetworks_rm\x18\t \x03(\tR\n" +
+	"networksRm\x12>\n" +
 	"\fnetworks_add\x18\n" +
-	" \x03(\v2\x1b.skep.control.v1.NetworkRefB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta networkR\vnetworksAdd\x121\n" +
-	"\x0fdocker_spelling\x18\x14 \x01(\fB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0edockerSpelling\x12,\n" +
-	"\bcanaries\x18\x15 \x01(\x04B\x10\xa8\xbb\x18\x05\xba\xbb\x18\ba canaryR\bcanaries\x12U\n" +
-	"\x10previous_release\x18\x16 \x01(\bB*\xa8\xbb\x18\x06\xba\xbb\x18\"a rollback to the previous releaseR\x0fpreviousRelease\"\x88\x01\n" +
+	" \x03(\v2\x1b.skep.control.v1.NetworkRefR\vnetworksAdd\x12'\n" +
+	"\x0fdocker_spelling\x18\x14 \x01(\fR\x0edockerSpelling\x12\x1a\n" +
+	"\bcanaries\x18\x15 \x01(\x04R\bcanaries\x12)\n" +
+	"\x10previous_release\x18\x16 \x01(\bR\x0fpreviousRelease\x12>\n" +
+	"\x05stack\x18\xe8\a \x01(\v2\x1d.skep.control.v1.StackContextB\b\xa8\xbb\x18\a\xb0\xbb\x18\x01R\x05stack\"\x88\x01\n" +
 	"\x15UpdateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -9925,12 +10141,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"B\n" +
 	"\x14RemoveConfigResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xaf\x01\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa5\x01\n" +
 	"\x13ResolveImageRequest\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12@\n" +
 	"\rregistry_auth\x18\x02 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12\x1c\n" +
-	"\tplatforms\x18\x03 \x01(\bR\tplatforms\x12\"\n" +
-	"\aservice\x18\x04 \x01(\tB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\aservice\"J\n" +
+	"\tplatforms\x18\x03 \x01(\bR\tplatforms\x12\x18\n" +
+	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
 	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xae\x03\n" +
@@ -9949,22 +10165,22 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	" \x01(\x03R\x06nextAt\x12\x1d\n" +
 	"\n" +
 	"must_leave\x18\v \x01(\bR\tmustLeave\x12\x18\n" +
-	"\ablocked\x18\f \x01(\tR\ablocked\"\xc0\x01\n" +
+	"\ablocked\x18\f \x01(\tR\ablocked\"\xa2\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
-	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x123\n" +
+	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\x12\x1e\n" +
-	"\x05pulls\x18\v \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05pulls\x12&\n" +
-	"\ttemplates\x18\f \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\ttemplates\"s\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\x12\x14\n" +
+	"\x05pulls\x18\v \x01(\bR\x05pulls\x12\x1c\n" +
+	"\ttemplates\x18\f \x01(\bR\ttemplates\"s\n" +
 	"\x11ListTasksResponse\x12/\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x19.skep.control.v1.TaskViewR\x05tasks\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
 	"\tnext_page\x18\n" +
-	" \x01(\fR\bnextPage\"g\n" +
+	" \x01(\fR\bnextPage\"S\n" +
 	"\x13WatchServiceRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x1e\n" +
-	"\x05parts\x18\x02 \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05parts\x12\x1e\n" +
-	"\x05pulls\x18\x03 \x01(\bB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x05pulls\"\x85\x02\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x14\n" +
+	"\x05parts\x18\x02 \x01(\bR\x05parts\x12\x14\n" +
+	"\x05pulls\x18\x03 \x01(\bR\x05pulls\"\x85\x02\n" +
 	"\x14WatchServiceResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x126\n" +
 	"\aservice\x18\x02 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\x12/\n" +
@@ -10014,21 +10230,21 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05roots\x18\x04 \x03(\fR\x05roots\x123\n" +
 	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"D\n" +
 	"\rLoginResponse\x123\n" +
-	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\x94\x02\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\xdf\x01\n" +
 	"\x11CreateUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12\x10\n" +
 	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x10\n" +
-	"\x03csr\x18\x05 \x01(\fR\x03csr\x12F\n" +
-	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantB\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a teamR\x06grants\x123\n" +
-	"\asecrets\x18\a \x03(\tB\x19\xa8\xbb\x18\x05\xba\xbb\x18\x11the role supplierR\asecrets\"I\n" +
+	"\x03csr\x18\x05 \x01(\fR\x03csr\x12,\n" +
+	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12\x18\n" +
+	"\asecrets\x18\a \x03(\tR\asecrets\"I\n" +
 	"\x12CreateUserResponse\x123\n" +
-	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"G\n" +
-	"\x10ListUsersRequest\x123\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
+	"\x10ListUsersRequest\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"m\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"m\n" +
 	"\x11ListUsersResponse\x12)\n" +
 	"\x05users\x18\x01 \x03(\v2\x13.skep.model.v1.UserR\x05users\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
@@ -10066,7 +10282,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13ListManagersRequest\"a\n" +
 	"\x14ListManagersResponse\x123\n" +
 	"\bmanagers\x18\x01 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x12\x14\n" +
-	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xcd\x03\n" +
+	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xaa\x03\n" +
 	"\x12CreateTokenRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1f\n" +
@@ -10080,19 +10296,19 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04from\x18\b \x03(\tR\x04from\x12G\n" +
 	"\x06labels\x18\t \x03(\v2/.skep.control.v1.CreateTokenRequest.LabelsEntryR\x06labels\x12\x18\n" +
 	"\aapprove\x18\n" +
-	" \x01(\bR\aapprove\x12@\n" +
+	" \x01(\bR\aapprove\x12\x1d\n" +
 	"\n" +
-	"gone_after\x18\v \x01(\x03B!\xa8\xbb\x18\x03\xba\xbb\x18\x19the removal of gone nodesR\tgoneAfter\x1a9\n" +
+	"gone_after\x18\v \x01(\x03R\tgoneAfter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
 	"\x13CreateTokenResponse\x12.\n" +
 	"\x05token\x18\x01 \x01(\v2\x18.skep.model.v1.JoinTokenR\x05token\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04fips\x18( \x01(\bR\x04fips\"H\n" +
-	"\x11ListTokensRequest\x123\n" +
+	"\x04fips\x18( \x01(\bR\x04fips\">\n" +
+	"\x11ListTokensRequest\x12)\n" +
 	"\x04page\x18\n" +
-	" \x01(\v2\x15.skep.control.v1.PageB\b\xa8\xbb\x18\x02\xb0\xbb\x18\x01R\x04page\"u\n" +
+	" \x01(\v2\x15.skep.control.v1.PageR\x04page\"u\n" +
 	"\x12ListTokensResponse\x120\n" +
 	"\x06tokens\x18\x01 \x03(\v2\x18.skep.model.v1.JoinTokenR\x06tokens\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
@@ -10132,14 +10348,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aunsaved\x18\x04 \x03(\v2!.skep.control.v1.UnsavedUnlockKeyR\aunsaved\"B\n" +
 	"\x10UnsavedUnlockKey\x12\x18\n" +
 	"\amanager\x18\x01 \x01(\tR\amanager\x12\x14\n" +
-	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x85\x02\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x84\x01\n" +
 	"\x16RotateUnlockKeyRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fR\trequestId\x12H\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1d\n" +
 	"\n" +
-	"unlock_key\x18\x02 \x01(\tB)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\tunlockKey\x12E\n" +
-	"\breplaces\x18\x03 \x01(\x04B)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\breplaces\x12;\n" +
-	"\x03job\x18\x04 \x01(\fB)\xa8\xbb\x18\x04\xba\xbb\x18!a job that rotates the unlock keyR\x03job\"P\n" +
+	"unlock_key\x18\x02 \x01(\tR\tunlockKey\x12\x1a\n" +
+	"\breplaces\x18\x03 \x01(\x04R\breplaces\x12\x10\n" +
+	"\x03job\x18\x04 \x01(\fR\x03job\"P\n" +
 	"\x17RotateUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
@@ -10178,15 +10394,15 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
 	"\amanager\x18\x14 \x01(\fR\amanager\"K\n" +
 	"\x11TryChangesRequest\x126\n" +
-	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\x9c\x04\n" +
+	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\xd9\x03\n" +
 	"\vTrialChange\x12N\n" +
 	"\x0ecreate_network\x18\x01 \x01(\v2%.skep.control.v1.CreateNetworkRequestH\x00R\rcreateNetwork\x12=\n" +
 	"\vcreate_file\x18\x02 \x01(\v2\x1a.skep.control.v1.TrialFileH\x00R\n" +
 	"createFile\x12N\n" +
 	"\x0ecreate_service\x18\x03 \x01(\v2%.skep.control.v1.CreateServiceRequestH\x00R\rcreateService\x12N\n" +
 	"\x0eupdate_service\x18\x04 \x01(\v2%.skep.control.v1.UpdateServiceRequestH\x00R\rupdateService\x12N\n" +
-	"\x0eremove_service\x18\x05 \x01(\v2%.skep.control.v1.RemoveServiceRequestH\x00R\rremoveService\x12\x82\x01\n" +
-	"\vdeploy_file\x18\x06 \x01(\v2\x1d.skep.control.v1.TrialVersionB@\xa8\xbb\x18\x06\xba\xbb\x188a deployment that changes the data of a secret or configH\x00R\n" +
+	"\x0eremove_service\x18\x05 \x01(\v2%.skep.control.v1.RemoveServiceRequestH\x00R\rremoveService\x12@\n" +
+	"\vdeploy_file\x18\x06 \x01(\v2\x1d.skep.control.v1.TrialVersionH\x00R\n" +
 	"deployFileB\t\n" +
 	"\arequest\"y\n" +
 	"\tTrialFile\x12+\n" +
@@ -10473,7 +10689,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 152)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
 	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
@@ -10527,623 +10743,632 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*RemoveNodeRequest)(nil),               // 49: skep.control.v1.RemoveNodeRequest
 	(*RemoveNodeResponse)(nil),              // 50: skep.control.v1.RemoveNodeResponse
 	(*CreateServiceRequest)(nil),            // 51: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                      // 52: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),           // 53: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),                     // 54: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),                  // 55: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),             // 56: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),            // 57: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),               // 58: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),              // 59: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),            // 60: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),           // 61: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),            // 62: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),           // 63: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),            // 64: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),           // 65: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),             // 66: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),            // 67: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),               // 68: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),              // 69: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),            // 70: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),           // 71: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),             // 72: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),            // 73: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),              // 74: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),             // 75: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),                // 76: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),               // 77: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),             // 78: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),            // 79: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),             // 80: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),            // 81: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),             // 82: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),            // 83: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),              // 84: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),             // 85: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),                // 86: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),               // 87: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),             // 88: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),            // 89: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),             // 90: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),            // 91: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),             // 92: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),            // 93: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                        // 94: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),                // 95: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),               // 96: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),             // 97: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),            // 98: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),              // 99: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                     // 100: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),             // 101: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                           // 102: skep.control.v1.Event
-	(*IssuedUser)(nil),                      // 103: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                   // 104: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),               // 105: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),              // 106: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),                // 107: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),               // 108: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),                  // 109: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),                 // 110: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),               // 111: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),              // 112: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),              // 113: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),             // 114: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),                // 115: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),               // 116: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),     // 117: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil),    // 118: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),             // 119: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),            // 120: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),              // 121: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),             // 122: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),               // 123: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),              // 124: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),                 // 125: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),                // 126: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),              // 127: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),             // 128: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),               // 129: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),              // 130: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),               // 131: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),              // 132: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),             // 133: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),            // 134: skep.control.v1.GetUnlockKeyResponse
-	(*UnsavedUnlockKey)(nil),                // 135: skep.control.v1.UnsavedUnlockKey
-	(*RotateUnlockKeyRequest)(nil),          // 136: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),         // 137: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),         // 138: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),        // 139: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),                // 140: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                     // 141: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),               // 142: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                       // 143: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                       // 144: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),               // 145: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                     // 146: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                       // 147: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),              // 148: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                    // 149: skep.control.v1.TrialRefusal
-	nil,                                     // 150: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                     // 151: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                     // 152: skep.control.v1.Event.AttributesEntry
-	nil,                                     // 153: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),              // 154: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),                 // 155: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),              // 156: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),                 // 157: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                       // 158: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),                // 159: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                   // 160: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                      // 161: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),                  // 162: skep.model.v1.ClusterSpec
-	(*v1.FloatingAddress)(nil),              // 163: skep.model.v1.FloatingAddress
-	(v1.Role)(0),                            // 164: skep.model.v1.Role
-	(*v1.Node)(nil),                         // 165: skep.model.v1.Node
-	(v1.Membership)(0),                      // 166: skep.model.v1.Membership
-	(v1.TaskState)(0),                       // 167: skep.model.v1.TaskState
-	(*ClusterVolumeView)(nil),               // 168: skep.control.v1.ClusterVolumeView
-	(*VolumeView)(nil),                      // 169: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),        // 170: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                    // 171: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),                  // 172: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),                  // 173: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),                 // 174: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),                 // 175: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                      // 176: skep.model.v1.Service
-	(*ImageVerdict)(nil),                    // 177: skep.control.v1.ImageVerdict
-	(*v1.ServiceNames)(nil),                 // 178: skep.model.v1.ServiceNames
-	(*v1.NetworkSpec)(nil),                  // 179: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                      // 180: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                     // 181: skep.model.v1.FileSpec
-	(*v1.File)(nil),                         // 182: skep.model.v1.File
-	(*FileUser)(nil),                        // 183: skep.control.v1.FileUser
-	(*v1.Task)(nil),                         // 184: skep.model.v1.Task
-	(*v1.PullProgress)(nil),                 // 185: skep.model.v1.PullProgress
-	(*v1.User)(nil),                         // 186: skep.model.v1.User
-	(*v12.ManagerList)(nil),                 // 187: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                        // 188: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                        // 189: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                    // 190: skep.model.v1.JoinToken
-	(*TrialVersion)(nil),                    // 191: skep.control.v1.TrialVersion
-	(v1.FileKind)(0),                        // 192: skep.model.v1.FileKind
-	(*PromoteServiceRequest)(nil),           // 193: skep.control.v1.PromoteServiceRequest
-	(*RunServiceRequest)(nil),               // 194: skep.control.v1.RunServiceRequest
-	(*BalanceServicesRequest)(nil),          // 195: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),                  // 196: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),             // 197: skep.control.v1.RotateSecretRequest
-	(*GetSecretRotationRequest)(nil),        // 198: skep.control.v1.GetSecretRotationRequest
-	(*CreateVolumeRequest)(nil),             // 199: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),                // 200: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),             // 201: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),               // 202: skep.control.v1.MoveVolumeRequest
-	(*ReplaceVolumesRequest)(nil),           // 203: skep.control.v1.ReplaceVolumesRequest
-	(*UseVolumeRequest)(nil),                // 204: skep.control.v1.UseVolumeRequest
-	(*UnpinVolumeRequest)(nil),              // 205: skep.control.v1.UnpinVolumeRequest
-	(*CreateClusterVolumeRequest)(nil),      // 206: skep.control.v1.CreateClusterVolumeRequest
-	(*GetClusterVolumeRequest)(nil),         // 207: skep.control.v1.GetClusterVolumeRequest
-	(*UpdateClusterVolumeRequest)(nil),      // 208: skep.control.v1.UpdateClusterVolumeRequest
-	(*RemoveClusterVolumeRequest)(nil),      // 209: skep.control.v1.RemoveClusterVolumeRequest
-	(*DetachClusterVolumeRequest)(nil),      // 210: skep.control.v1.DetachClusterVolumeRequest
-	(*RotateConfigRequest)(nil),             // 211: skep.control.v1.RotateConfigRequest
-	(*CompareFileRequest)(nil),              // 212: skep.control.v1.CompareFileRequest
-	(*DeployFileRequest)(nil),               // 213: skep.control.v1.DeployFileRequest
-	(*UpdateImageTrustRequest)(nil),         // 214: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),              // 215: skep.control.v1.CheckImagesRequest
-	(*RotateServiceCARequest)(nil),          // 216: skep.control.v1.RotateServiceCARequest
-	(*ListServiceCertificatesRequest)(nil),  // 217: skep.control.v1.ListServiceCertificatesRequest
-	(*CheckSwarmRequest)(nil),               // 218: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                     // 219: skep.control.v1.ExecRequest
-	(*ForwardRequest)(nil),                  // 220: skep.control.v1.ForwardRequest
-	(*CopyFromRequest)(nil),                 // 221: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                   // 222: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),                // 223: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),           // 224: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),            // 225: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),               // 226: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),          // 227: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),               // 228: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),               // 229: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),                // 230: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),                  // 231: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),               // 232: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),             // 233: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),                 // 234: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                    // 235: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                   // 236: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),                // 237: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),             // 238: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),             // 239: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),              // 240: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),                // 241: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),             // 242: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),             // 243: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),          // 244: skep.control.v1.RemoveLoginRuleRequest
-	(*PromoteServiceResponse)(nil),          // 245: skep.control.v1.PromoteServiceResponse
-	(*RunServiceResponse)(nil),              // 246: skep.control.v1.RunServiceResponse
-	(*BalanceServicesResponse)(nil),         // 247: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),                 // 248: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),            // 249: skep.control.v1.RotateSecretResponse
-	(*GetSecretRotationResponse)(nil),       // 250: skep.control.v1.GetSecretRotationResponse
-	(*CreateVolumeResponse)(nil),            // 251: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),               // 252: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),            // 253: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),              // 254: skep.control.v1.MoveVolumeResponse
-	(*ReplaceVolumesResponse)(nil),          // 255: skep.control.v1.ReplaceVolumesResponse
-	(*UseVolumeResponse)(nil),               // 256: skep.control.v1.UseVolumeResponse
-	(*UnpinVolumeResponse)(nil),             // 257: skep.control.v1.UnpinVolumeResponse
-	(*CreateClusterVolumeResponse)(nil),     // 258: skep.control.v1.CreateClusterVolumeResponse
-	(*GetClusterVolumeResponse)(nil),        // 259: skep.control.v1.GetClusterVolumeResponse
-	(*UpdateClusterVolumeResponse)(nil),     // 260: skep.control.v1.UpdateClusterVolumeResponse
-	(*RemoveClusterVolumeResponse)(nil),     // 261: skep.control.v1.RemoveClusterVolumeResponse
-	(*DetachClusterVolumeResponse)(nil),     // 262: skep.control.v1.DetachClusterVolumeResponse
-	(*RotateConfigResponse)(nil),            // 263: skep.control.v1.RotateConfigResponse
-	(*CompareFileResponse)(nil),             // 264: skep.control.v1.CompareFileResponse
-	(*DeployFileResponse)(nil),              // 265: skep.control.v1.DeployFileResponse
-	(*UpdateImageTrustResponse)(nil),        // 266: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),             // 267: skep.control.v1.CheckImagesResponse
-	(*RotateServiceCAResponse)(nil),         // 268: skep.control.v1.RotateServiceCAResponse
-	(*ListServiceCertificatesResponse)(nil), // 269: skep.control.v1.ListServiceCertificatesResponse
-	(*CheckSwarmResponse)(nil),              // 270: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                    // 271: skep.control.v1.ExecResponse
-	(*ForwardResponse)(nil),                 // 272: skep.control.v1.ForwardResponse
-	(*CopyFromResponse)(nil),                // 273: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),                  // 274: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),               // 275: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),          // 276: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),           // 277: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),              // 278: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),         // 279: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),              // 280: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),              // 281: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),               // 282: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),                 // 283: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),              // 284: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),            // 285: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),                // 286: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),                  // 287: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),               // 288: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),            // 289: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),            // 290: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),             // 291: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),               // 292: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),            // 293: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),            // 294: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),         // 295: skep.control.v1.RemoveLoginRuleResponse
+	(*StackContext)(nil),                    // 52: skep.control.v1.StackContext
+	(*PlannedService)(nil),                  // 53: skep.control.v1.PlannedService
+	(*NetworkRef)(nil),                      // 54: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),           // 55: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),                     // 56: skep.control.v1.ServiceView
+	(*MountFault)(nil),                      // 57: skep.control.v1.MountFault
+	(*NetworkSummary)(nil),                  // 58: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),             // 59: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),            // 60: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),               // 61: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),              // 62: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),            // 63: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),           // 64: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),            // 65: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),           // 66: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),            // 67: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),           // 68: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),             // 69: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),            // 70: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),               // 71: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),              // 72: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),            // 73: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),           // 74: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),             // 75: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),            // 76: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),              // 77: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),             // 78: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),                // 79: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),               // 80: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),             // 81: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),            // 82: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),             // 83: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),            // 84: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),             // 85: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),            // 86: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),              // 87: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),             // 88: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),                // 89: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 90: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),             // 91: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),            // 92: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),             // 93: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),            // 94: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),             // 95: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),            // 96: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                        // 97: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),                // 98: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 99: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),             // 100: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),            // 101: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 102: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 103: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 104: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 105: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 106: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 107: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 108: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 109: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 110: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 111: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 112: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 113: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 114: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 115: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 116: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 117: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 118: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 119: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 120: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 121: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 122: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 123: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 124: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 125: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 126: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 127: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 128: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 129: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 130: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 131: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 132: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 133: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 134: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 135: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 136: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 137: skep.control.v1.GetUnlockKeyResponse
+	(*UnsavedUnlockKey)(nil),                // 138: skep.control.v1.UnsavedUnlockKey
+	(*RotateUnlockKeyRequest)(nil),          // 139: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 140: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 141: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 142: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 143: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 144: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 145: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 146: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 147: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 148: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 149: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 150: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 151: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 152: skep.control.v1.TrialRefusal
+	nil,                                     // 153: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 154: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 155: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 156: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 157: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 158: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 159: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 160: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 161: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 162: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 163: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 164: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 165: skep.model.v1.ClusterSpec
+	(*v1.FloatingAddress)(nil),              // 166: skep.model.v1.FloatingAddress
+	(v1.Role)(0),                            // 167: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 168: skep.model.v1.Node
+	(v1.Membership)(0),                      // 169: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 170: skep.model.v1.TaskState
+	(*ClusterVolumeView)(nil),               // 171: skep.control.v1.ClusterVolumeView
+	(*VolumeView)(nil),                      // 172: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 173: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 174: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 175: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 176: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 177: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 178: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 179: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 180: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 181: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 182: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 183: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 184: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 185: skep.model.v1.File
+	(*FileUser)(nil),                        // 186: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 187: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 188: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 189: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 190: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 191: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 192: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 193: skep.model.v1.JoinToken
+	(*TrialVersion)(nil),                    // 194: skep.control.v1.TrialVersion
+	(v1.FileKind)(0),                        // 195: skep.model.v1.FileKind
+	(*PromoteServiceRequest)(nil),           // 196: skep.control.v1.PromoteServiceRequest
+	(*RunServiceRequest)(nil),               // 197: skep.control.v1.RunServiceRequest
+	(*BalanceServicesRequest)(nil),          // 198: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 199: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 200: skep.control.v1.RotateSecretRequest
+	(*GetSecretRotationRequest)(nil),        // 201: skep.control.v1.GetSecretRotationRequest
+	(*CreateVolumeRequest)(nil),             // 202: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 203: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 204: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 205: skep.control.v1.MoveVolumeRequest
+	(*ReplaceVolumesRequest)(nil),           // 206: skep.control.v1.ReplaceVolumesRequest
+	(*UseVolumeRequest)(nil),                // 207: skep.control.v1.UseVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 208: skep.control.v1.UnpinVolumeRequest
+	(*CreateClusterVolumeRequest)(nil),      // 209: skep.control.v1.CreateClusterVolumeRequest
+	(*GetClusterVolumeRequest)(nil),         // 210: skep.control.v1.GetClusterVolumeRequest
+	(*UpdateClusterVolumeRequest)(nil),      // 211: skep.control.v1.UpdateClusterVolumeRequest
+	(*RemoveClusterVolumeRequest)(nil),      // 212: skep.control.v1.RemoveClusterVolumeRequest
+	(*DetachClusterVolumeRequest)(nil),      // 213: skep.control.v1.DetachClusterVolumeRequest
+	(*RotateConfigRequest)(nil),             // 214: skep.control.v1.RotateConfigRequest
+	(*CompareFileRequest)(nil),              // 215: skep.control.v1.CompareFileRequest
+	(*DeployFileRequest)(nil),               // 216: skep.control.v1.DeployFileRequest
+	(*UpdateImageTrustRequest)(nil),         // 217: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 218: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 219: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 220: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 221: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 222: skep.control.v1.ExecRequest
+	(*ForwardRequest)(nil),                  // 223: skep.control.v1.ForwardRequest
+	(*CopyFromRequest)(nil),                 // 224: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 225: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 226: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 227: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 228: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 229: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 230: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 231: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 232: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 233: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 234: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 235: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 236: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 237: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 238: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 239: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 240: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 241: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 242: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 243: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 244: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 245: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 246: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 247: skep.control.v1.RemoveLoginRuleRequest
+	(*PromoteServiceResponse)(nil),          // 248: skep.control.v1.PromoteServiceResponse
+	(*RunServiceResponse)(nil),              // 249: skep.control.v1.RunServiceResponse
+	(*BalanceServicesResponse)(nil),         // 250: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 251: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 252: skep.control.v1.RotateSecretResponse
+	(*GetSecretRotationResponse)(nil),       // 253: skep.control.v1.GetSecretRotationResponse
+	(*CreateVolumeResponse)(nil),            // 254: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 255: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 256: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 257: skep.control.v1.MoveVolumeResponse
+	(*ReplaceVolumesResponse)(nil),          // 258: skep.control.v1.ReplaceVolumesResponse
+	(*UseVolumeResponse)(nil),               // 259: skep.control.v1.UseVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 260: skep.control.v1.UnpinVolumeResponse
+	(*CreateClusterVolumeResponse)(nil),     // 261: skep.control.v1.CreateClusterVolumeResponse
+	(*GetClusterVolumeResponse)(nil),        // 262: skep.control.v1.GetClusterVolumeResponse
+	(*UpdateClusterVolumeResponse)(nil),     // 263: skep.control.v1.UpdateClusterVolumeResponse
+	(*RemoveClusterVolumeResponse)(nil),     // 264: skep.control.v1.RemoveClusterVolumeResponse
+	(*DetachClusterVolumeResponse)(nil),     // 265: skep.control.v1.DetachClusterVolumeResponse
+	(*RotateConfigResponse)(nil),            // 266: skep.control.v1.RotateConfigResponse
+	(*CompareFileResponse)(nil),             // 267: skep.control.v1.CompareFileResponse
+	(*DeployFileResponse)(nil),              // 268: skep.control.v1.DeployFileResponse
+	(*UpdateImageTrustResponse)(nil),        // 269: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 270: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 271: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 272: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 273: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 274: skep.control.v1.ExecResponse
+	(*ForwardResponse)(nil),                 // 275: skep.control.v1.ForwardResponse
+	(*CopyFromResponse)(nil),                // 276: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 277: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 278: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 279: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 280: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 281: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 282: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 283: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 284: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 285: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 286: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 287: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 288: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 289: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 290: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 291: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 292: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 293: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 294: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 295: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 296: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 297: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 298: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	154, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	155, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	156, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	157, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	157, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	158, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	159, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	160, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	158, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	157, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	159, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	157, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	160, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	161, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	160, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	162, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	160, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	163, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	157, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	160, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	161, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	164, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	162, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	160, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	163, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
-	161, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	164, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	164, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	165, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	165, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	163, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	166, // 22: skep.control.v1.UpdateClusterRequest.add_addresses:type_name -> skep.model.v1.FloatingAddress
+	164, // 23: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	167, // 24: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	167, // 25: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	168, // 26: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	27,  // 27: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	1,   // 28: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	30,  // 29: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 30: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	164, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	166, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	167, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	167, // 31: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	169, // 32: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	170, // 33: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	26,  // 34: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	30,  // 35: skep.control.v1.ListClusterVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 36: skep.control.v1.ListClusterVolumesRequest.page:type_name -> skep.control.v1.Page
-	168, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
+	171, // 37: skep.control.v1.ListClusterVolumesResponse.volumes:type_name -> skep.control.v1.ClusterVolumeView
 	30,  // 38: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	29,  // 39: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	169, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	172, // 40: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	26,  // 41: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	170, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	150, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	164, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	171, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	151, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	173, // 42: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	153, // 43: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	167, // 44: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	174, // 45: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	154, // 46: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	26,  // 47: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	171, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	174, // 48: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	46,  // 49: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	60,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	63,  // 50: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	46,  // 51: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	172, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	173, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	174, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	175, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	52,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	176, // 57: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	174, // 58: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	174, // 59: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	55,  // 60: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	177, // 61: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	178, // 62: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
-	30,  // 63: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 64: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	54,  // 65: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	54,  // 66: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	173, // 67: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	174, // 68: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	175, // 69: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	52,  // 70: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	179, // 71: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 72: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 73: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	180, // 74: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	180, // 75: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	181, // 76: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 77: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 78: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	182, // 79: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	183, // 80: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	182, // 81: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	183, // 82: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	181, // 83: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	181, // 84: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 85: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 86: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	182, // 87: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	183, // 88: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	182, // 89: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	183, // 90: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	181, // 91: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	175, // 92: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	184, // 93: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	185, // 94: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	174, // 95: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 96: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 97: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	94,  // 98: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	54,  // 99: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	94,  // 100: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	100, // 101: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	102, // 102: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	152, // 103: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	186, // 104: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	187, // 105: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	103, // 106: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	188, // 107: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	189, // 108: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	103, // 109: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 110: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	186, // 111: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	186, // 112: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	103, // 113: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	103, // 114: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	103, // 115: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	187, // 116: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	164, // 117: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	153, // 118: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	190, // 119: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 120: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	190, // 121: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	190, // 122: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	135, // 123: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
-	0,   // 124: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	141, // 125: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	143, // 126: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	144, // 127: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	146, // 128: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	64,  // 129: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	147, // 130: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	51,  // 131: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	60,  // 132: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	62,  // 133: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	191, // 134: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
-	192, // 135: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	181, // 136: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	149, // 137: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 138: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 139: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 140: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 141: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 142: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 143: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	36,  // 144: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	38,  // 145: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	40,  // 146: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	42,  // 147: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	47,  // 148: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	49,  // 149: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	51,  // 150: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	56,  // 151: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	58,  // 152: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	60,  // 153: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	193, // 154: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
-	194, // 155: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
-	44,  // 156: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	145, // 157: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	62,  // 158: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	195, // 159: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	196, // 160: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	64,  // 161: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	66,  // 162: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	68,  // 163: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	70,  // 164: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	72,  // 165: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	74,  // 166: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	76,  // 167: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	78,  // 168: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	197, // 169: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	198, // 170: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
-	80,  // 171: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	199, // 172: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	34,  // 173: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	200, // 174: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	201, // 175: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	202, // 176: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	203, // 177: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
-	204, // 178: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
-	205, // 179: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	206, // 180: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
-	32,  // 181: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
-	207, // 182: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
-	208, // 183: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
-	209, // 184: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
-	210, // 185: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
-	82,  // 186: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	84,  // 187: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	86,  // 188: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	88,  // 189: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	211, // 190: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	90,  // 191: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	212, // 192: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
-	213, // 193: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
-	92,  // 194: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	214, // 195: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	215, // 196: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	216, // 197: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
-	217, // 198: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
-	218, // 199: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	95,  // 200: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	219, // 201: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	220, // 202: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
-	221, // 203: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	222, // 204: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	223, // 205: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	224, // 206: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	225, // 207: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	226, // 208: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	97,  // 209: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	227, // 210: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	105, // 211: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	107, // 212: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	109, // 213: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	111, // 214: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	113, // 215: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	115, // 216: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	117, // 217: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	119, // 218: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	121, // 219: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	123, // 220: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	125, // 221: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	127, // 222: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	129, // 223: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	131, // 224: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	99,  // 225: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	133, // 226: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	136, // 227: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	138, // 228: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	140, // 229: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 230: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 231: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 232: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 233: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 234: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	228, // 235: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	229, // 236: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	230, // 237: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	231, // 238: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	232, // 239: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	233, // 240: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	234, // 241: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	235, // 242: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	236, // 243: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	237, // 244: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	238, // 245: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	239, // 246: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	240, // 247: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	241, // 248: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	242, // 249: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	243, // 250: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	244, // 251: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 252: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 253: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 254: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 255: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 256: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 257: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	37,  // 258: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	39,  // 259: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	41,  // 260: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	43,  // 261: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	48,  // 262: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	50,  // 263: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	53,  // 264: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	57,  // 265: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	59,  // 266: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	61,  // 267: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	245, // 268: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
-	246, // 269: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
-	45,  // 270: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	148, // 271: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	63,  // 272: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	247, // 273: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	248, // 274: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	65,  // 275: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	67,  // 276: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	69,  // 277: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	71,  // 278: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	73,  // 279: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	75,  // 280: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	77,  // 281: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	79,  // 282: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	249, // 283: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	250, // 284: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
-	81,  // 285: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	251, // 286: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	35,  // 287: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	252, // 288: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	253, // 289: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	254, // 290: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	255, // 291: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
-	256, // 292: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
-	257, // 293: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	258, // 294: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
-	33,  // 295: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
-	259, // 296: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
-	260, // 297: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
-	261, // 298: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
-	262, // 299: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
-	83,  // 300: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	85,  // 301: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	87,  // 302: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	89,  // 303: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	263, // 304: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	91,  // 305: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	264, // 306: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
-	265, // 307: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
-	93,  // 308: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	266, // 309: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	267, // 310: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	268, // 311: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
-	269, // 312: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
-	270, // 313: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	96,  // 314: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	271, // 315: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	272, // 316: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
-	273, // 317: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	274, // 318: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	275, // 319: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	276, // 320: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	277, // 321: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	278, // 322: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	98,  // 323: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	279, // 324: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	106, // 325: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	108, // 326: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	110, // 327: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	112, // 328: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	114, // 329: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	116, // 330: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	118, // 331: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	120, // 332: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	122, // 333: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	124, // 334: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	126, // 335: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	128, // 336: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	130, // 337: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	132, // 338: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	101, // 339: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	134, // 340: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	137, // 341: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	139, // 342: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	142, // 343: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 344: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 345: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 346: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 347: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 348: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	280, // 349: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	281, // 350: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	282, // 351: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	283, // 352: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	284, // 353: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	285, // 354: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	286, // 355: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	104, // 356: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	287, // 357: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	288, // 358: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	289, // 359: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	290, // 360: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	291, // 361: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	292, // 362: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	293, // 363: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	294, // 364: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	295, // 365: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	252, // [252:366] is the sub-list for method output_type
-	138, // [138:252] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	175, // 52: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	176, // 53: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	177, // 54: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	178, // 55: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 56: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	52,  // 57: skep.control.v1.CreateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	53,  // 58: skep.control.v1.StackContext.services:type_name -> skep.control.v1.PlannedService
+	176, // 59: skep.control.v1.PlannedService.spec:type_name -> skep.model.v1.ServiceSpec
+	177, // 60: skep.control.v1.PlannedService.template:type_name -> skep.model.v1.TaskTemplate
+	179, // 61: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	177, // 62: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	177, // 63: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	58,  // 64: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	180, // 65: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
+	181, // 66: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	57,  // 67: skep.control.v1.ServiceView.mount_fault:type_name -> skep.control.v1.MountFault
+	30,  // 68: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 69: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	56,  // 70: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	56,  // 71: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	176, // 72: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	177, // 73: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	178, // 74: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	54,  // 75: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	52,  // 76: skep.control.v1.UpdateServiceRequest.stack:type_name -> skep.control.v1.StackContext
+	182, // 77: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 78: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 79: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	183, // 80: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	183, // 81: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	184, // 82: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 83: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 84: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	185, // 85: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	186, // 86: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	185, // 87: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	186, // 88: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	184, // 89: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	184, // 90: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 91: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 92: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	185, // 93: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	186, // 94: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	185, // 95: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	186, // 96: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	184, // 97: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	178, // 98: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	187, // 99: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	188, // 100: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	177, // 101: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 102: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 103: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	97,  // 104: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	56,  // 105: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	97,  // 106: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	103, // 107: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	105, // 108: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	155, // 109: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	189, // 110: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	190, // 111: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	106, // 112: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	191, // 113: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	192, // 114: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	106, // 115: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 116: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	189, // 117: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	189, // 118: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	106, // 119: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	106, // 120: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	106, // 121: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	190, // 122: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	167, // 123: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	156, // 124: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	193, // 125: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 126: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	193, // 127: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	193, // 128: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	138, // 129: skep.control.v1.GetUnlockKeyResponse.unsaved:type_name -> skep.control.v1.UnsavedUnlockKey
+	0,   // 130: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	144, // 131: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	146, // 132: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	147, // 133: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	149, // 134: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	67,  // 135: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	150, // 136: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	51,  // 137: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	63,  // 138: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	65,  // 139: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	194, // 140: skep.control.v1.TrialChange.deploy_file:type_name -> skep.control.v1.TrialVersion
+	195, // 141: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	184, // 142: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	152, // 143: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 144: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 145: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 146: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 147: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 148: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 149: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	36,  // 150: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	38,  // 151: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	40,  // 152: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	42,  // 153: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	47,  // 154: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	49,  // 155: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	51,  // 156: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	59,  // 157: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	61,  // 158: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	63,  // 159: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	196, // 160: skep.control.v1.Control.PromoteService:input_type -> skep.control.v1.PromoteServiceRequest
+	197, // 161: skep.control.v1.Control.RunService:input_type -> skep.control.v1.RunServiceRequest
+	44,  // 162: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	148, // 163: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	65,  // 164: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	198, // 165: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	199, // 166: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	67,  // 167: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	69,  // 168: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	71,  // 169: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	73,  // 170: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	75,  // 171: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	77,  // 172: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	79,  // 173: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	81,  // 174: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	200, // 175: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	201, // 176: skep.control.v1.Control.GetSecretRotation:input_type -> skep.control.v1.GetSecretRotationRequest
+	83,  // 177: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	202, // 178: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	34,  // 179: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	203, // 180: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	204, // 181: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	205, // 182: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	206, // 183: skep.control.v1.Control.ReplaceVolumes:input_type -> skep.control.v1.ReplaceVolumesRequest
+	207, // 184: skep.control.v1.Control.UseVolume:input_type -> skep.control.v1.UseVolumeRequest
+	208, // 185: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	209, // 186: skep.control.v1.Control.CreateClusterVolume:input_type -> skep.control.v1.CreateClusterVolumeRequest
+	32,  // 187: skep.control.v1.Control.ListClusterVolumes:input_type -> skep.control.v1.ListClusterVolumesRequest
+	210, // 188: skep.control.v1.Control.GetClusterVolume:input_type -> skep.control.v1.GetClusterVolumeRequest
+	211, // 189: skep.control.v1.Control.UpdateClusterVolume:input_type -> skep.control.v1.UpdateClusterVolumeRequest
+	212, // 190: skep.control.v1.Control.RemoveClusterVolume:input_type -> skep.control.v1.RemoveClusterVolumeRequest
+	213, // 191: skep.control.v1.Control.DetachClusterVolume:input_type -> skep.control.v1.DetachClusterVolumeRequest
+	85,  // 192: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	87,  // 193: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	89,  // 194: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	91,  // 195: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	214, // 196: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	93,  // 197: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	215, // 198: skep.control.v1.Control.CompareFile:input_type -> skep.control.v1.CompareFileRequest
+	216, // 199: skep.control.v1.Control.DeployFile:input_type -> skep.control.v1.DeployFileRequest
+	95,  // 200: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	217, // 201: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	218, // 202: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	219, // 203: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	220, // 204: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	221, // 205: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	98,  // 206: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	222, // 207: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	223, // 208: skep.control.v1.Control.Forward:input_type -> skep.control.v1.ForwardRequest
+	224, // 209: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	225, // 210: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	226, // 211: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	227, // 212: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	228, // 213: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	229, // 214: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	100, // 215: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	230, // 216: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	108, // 217: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	110, // 218: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	112, // 219: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	114, // 220: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	116, // 221: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	118, // 222: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	120, // 223: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	122, // 224: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	124, // 225: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	126, // 226: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	128, // 227: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	130, // 228: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	132, // 229: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	134, // 230: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	102, // 231: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	136, // 232: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	139, // 233: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	141, // 234: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	143, // 235: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 236: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 237: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 238: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 239: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 240: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	231, // 241: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	232, // 242: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	233, // 243: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	234, // 244: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	235, // 245: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	236, // 246: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	237, // 247: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	238, // 248: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	239, // 249: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	240, // 250: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	241, // 251: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	242, // 252: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	243, // 253: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	244, // 254: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	245, // 255: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	246, // 256: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	247, // 257: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 258: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 259: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 260: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 261: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 262: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 263: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	37,  // 264: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	39,  // 265: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	41,  // 266: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	43,  // 267: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	48,  // 268: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	50,  // 269: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	55,  // 270: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	60,  // 271: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	62,  // 272: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	64,  // 273: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	248, // 274: skep.control.v1.Control.PromoteService:output_type -> skep.control.v1.PromoteServiceResponse
+	249, // 275: skep.control.v1.Control.RunService:output_type -> skep.control.v1.RunServiceResponse
+	45,  // 276: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	151, // 277: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	66,  // 278: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	250, // 279: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	251, // 280: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	68,  // 281: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	70,  // 282: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	72,  // 283: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	74,  // 284: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	76,  // 285: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	78,  // 286: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	80,  // 287: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	82,  // 288: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	252, // 289: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	253, // 290: skep.control.v1.Control.GetSecretRotation:output_type -> skep.control.v1.GetSecretRotationResponse
+	84,  // 291: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	254, // 292: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	35,  // 293: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	255, // 294: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	256, // 295: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	257, // 296: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	258, // 297: skep.control.v1.Control.ReplaceVolumes:output_type -> skep.control.v1.ReplaceVolumesResponse
+	259, // 298: skep.control.v1.Control.UseVolume:output_type -> skep.control.v1.UseVolumeResponse
+	260, // 299: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	261, // 300: skep.control.v1.Control.CreateClusterVolume:output_type -> skep.control.v1.CreateClusterVolumeResponse
+	33,  // 301: skep.control.v1.Control.ListClusterVolumes:output_type -> skep.control.v1.ListClusterVolumesResponse
+	262, // 302: skep.control.v1.Control.GetClusterVolume:output_type -> skep.control.v1.GetClusterVolumeResponse
+	263, // 303: skep.control.v1.Control.UpdateClusterVolume:output_type -> skep.control.v1.UpdateClusterVolumeResponse
+	264, // 304: skep.control.v1.Control.RemoveClusterVolume:output_type -> skep.control.v1.RemoveClusterVolumeResponse
+	265, // 305: skep.control.v1.Control.DetachClusterVolume:output_type -> skep.control.v1.DetachClusterVolumeResponse
+	86,  // 306: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	88,  // 307: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	90,  // 308: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	92,  // 309: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	266, // 310: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	94,  // 311: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	267, // 312: skep.control.v1.Control.CompareFile:output_type -> skep.control.v1.CompareFileResponse
+	268, // 313: skep.control.v1.Control.DeployFile:output_type -> skep.control.v1.DeployFileResponse
+	96,  // 314: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	269, // 315: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	270, // 316: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	271, // 317: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	272, // 318: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	273, // 319: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	99,  // 320: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	274, // 321: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	275, // 322: skep.control.v1.Control.Forward:output_type -> skep.control.v1.ForwardResponse
+	276, // 323: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	277, // 324: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	278, // 325: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	279, // 326: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	280, // 327: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	281, // 328: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	101, // 329: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	282, // 330: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	109, // 331: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	111, // 332: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	113, // 333: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	115, // 334: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	117, // 335: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	119, // 336: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	121, // 337: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	123, // 338: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	125, // 339: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	127, // 340: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	129, // 341: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	131, // 342: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	133, // 343: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	135, // 344: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	104, // 345: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	137, // 346: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	140, // 347: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	142, // 348: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	145, // 349: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 350: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 351: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 352: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 353: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 354: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	283, // 355: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	284, // 356: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	285, // 357: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	286, // 358: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	287, // 359: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	288, // 360: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	289, // 361: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	107, // 362: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	290, // 363: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	291, // 364: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	292, // 365: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	293, // 366: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	294, // 367: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	295, // 368: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	296, // 369: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	297, // 370: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	298, // 371: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	258, // [258:372] is the sub-list for method output_type
+	144, // [144:258] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -11174,8 +11399,8 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[38].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[40].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[97].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[144].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[100].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[147].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -11189,7 +11414,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   152,
+			NumMessages:   155,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -163,7 +163,7 @@ type ControlClient interface {
 	UpdateNode(ctx context.Context, in *UpdateNodeRequest, opts ...grpc.CallOption) (*UpdateNodeResponse, error)
 	// Returns what UpdateNode would do to tasks, and changes nothing.
 	PreviewNode(ctx context.Context, in *PreviewNodeRequest, opts ...grpc.CallOption) (*PreviewNodeResponse, error)
-	// Returns the last 100 times that nodes were down, the newest first. The list is empty below feature level 3.
+	// Returns the last 100 times that nodes were down, the newest first.
 	ListNodeFailures(ctx context.Context, in *ListNodeFailuresRequest, opts ...grpc.CallOption) (*ListNodeFailuresResponse, error)
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 	CreateService(ctx context.Context, in *CreateServiceRequest, opts ...grpc.CallOption) (*CreateServiceResponse, error)
@@ -174,8 +174,7 @@ type ControlClient interface {
 	PromoteService(ctx context.Context, in *PromoteServiceRequest, opts ...grpc.CallOption) (*PromoteServiceResponse, error)
 	// Creates a one-off job: it runs one command, at most once, with the settings of a service.
 	RunService(ctx context.Context, in *RunServiceRequest, opts ...grpc.CallOption) (*RunServiceResponse, error)
-	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
-	// manager would ignore a field such as dry_run and make the change.
+	// Returns what UpdateService would do to tasks, and changes nothing.
 	PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error)
 	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
 	// the accepted ones before it.
@@ -1621,7 +1620,7 @@ type ControlServer interface {
 	UpdateNode(context.Context, *UpdateNodeRequest) (*UpdateNodeResponse, error)
 	// Returns what UpdateNode would do to tasks, and changes nothing.
 	PreviewNode(context.Context, *PreviewNodeRequest) (*PreviewNodeResponse, error)
-	// Returns the last 100 times that nodes were down, the newest first. The list is empty below feature level 3.
+	// Returns the last 100 times that nodes were down, the newest first.
 	ListNodeFailures(context.Context, *ListNodeFailuresRequest) (*ListNodeFailuresResponse, error)
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	CreateService(context.Context, *CreateServiceRequest) (*CreateServiceResponse, error)
@@ -1632,8 +1631,7 @@ type ControlServer interface {
 	PromoteService(context.Context, *PromoteServiceRequest) (*PromoteServiceResponse, error)
 	// Creates a one-off job: it runs one command, at most once, with the settings of a service.
 	RunService(context.Context, *RunServiceRequest) (*RunServiceResponse, error)
-	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
-	// manager would ignore a field such as dry_run and make the change.
+	// Returns what UpdateService would do to tasks, and changes nothing.
 	PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error)
 	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
 	// the accepted ones before it.

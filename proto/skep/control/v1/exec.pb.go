@@ -7,7 +7,6 @@
 package controlv1
 
 import (
-	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -424,13 +423,13 @@ var File_skep_control_v1_exec_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_exec_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/control/v1/exec.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\"\xc7\x01\n" +
+	"\x1askep/control/v1/exec.proto\x12\x0fskep.control.v1\"\xc7\x01\n" +
 	"\vExecRequest\x120\n" +
 	"\x05start\x18\x01 \x01(\v2\x1a.skep.control.v1.ExecStartR\x05start\x12\x14\n" +
 	"\x05stdin\x18\x02 \x01(\fR\x05stdin\x12!\n" +
 	"\fstdin_closed\x18\x03 \x01(\bR\vstdinClosed\x125\n" +
 	"\x06resize\x18\x04 \x01(\v2\x1d.skep.control.v1.TerminalSizeR\x06resize\x12\x16\n" +
-	"\x06signal\x18\x05 \x01(\rR\x06signal\"\xa4\x02\n" +
+	"\x06signal\x18\x05 \x01(\rR\x06signal\"\x8f\x02\n" +
 	"\tExecStart\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -440,9 +439,9 @@ const file_skep_control_v1_exec_proto_rawDesc = "" +
 	"\x05stdin\x18\x06 \x01(\bR\x05stdin\x12\x1a\n" +
 	"\bterminal\x18\a \x01(\bR\bterminal\x121\n" +
 	"\x04size\x18\b \x01(\v2\x1d.skep.control.v1.TerminalSizeR\x04size\x12\x16\n" +
-	"\x06detach\x18\t \x01(\bR\x06detach\x126\n" +
+	"\x06detach\x18\t \x01(\bR\x06detach\x12!\n" +
 	"\ftask_command\x18\n" +
-	" \x01(\bB\x13\xa8\xbb\x18\x05\xba\xbb\x18\vservice runR\vtaskCommand\"<\n" +
+	" \x01(\bR\vtaskCommand\"<\n" +
 	"\fTerminalSize\x12\x14\n" +
 	"\x05width\x18\x01 \x01(\rR\x05width\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\"\xac\x01\n" +

@@ -329,16 +329,16 @@ var File_skep_control_v1_file_version_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_file_version_proto_rawDesc = "" +
 	"\n" +
-	"\"skep/control/v1/file_version.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\"\xa5\x01\n" +
-	"\x12CompareFileRequest\x12i\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x17.skep.model.v1.FileKindB<\xa8\xbb\x18\x06\xba\xbb\x184a comparison with the versions of a secret or configR\x04kind\x12\x10\n" +
+	"\"skep/control/v1/file_version.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/model.proto\"g\n" +
+	"\x12CompareFileRequest\x12+\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x17.skep.model.v1.FileKindR\x04kind\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\"/\n" +
 	"\x13CompareFileResponse\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\fR\aversion\"\xe3\x01\n" +
-	"\x11DeployFileRequest\x12_\n" +
+	"\aversion\x18\x01 \x01(\fR\aversion\"\xa1\x01\n" +
+	"\x11DeployFileRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fB@\xa8\xbb\x18\x06\xba\xbb\x188a deployment that changes the data of a secret or configR\trequestId\x12+\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.skep.model.v1.FileKindR\x04kind\x12\x10\n" +
 	"\x03ref\x18\x03 \x01(\tR\x03ref\x12\x1a\n" +
 	"\breplaces\x18\x04 \x01(\fR\breplaces\x12\x12\n" +

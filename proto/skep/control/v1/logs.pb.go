@@ -8,7 +8,6 @@ package controlv1
 
 import (
 	v1 "github.com/skep-project/skep/proto/skep/local/v1"
-	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -34,7 +33,7 @@ type ReadServiceLogsRequest struct {
 	Follow bool    `protobuf:"varint,5,opt,name=follow,proto3" json:"follow,omitempty"`
 	// The last lines that the client has, to continue an interrupted stream.
 	Positions []*v1.LogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
-	// As in skep.local.v1.ReadLogsRequest. Managers and nodes of older versions ignore it, so the client must also filter.
+	// As in skep.local.v1.ReadLogsRequest.
 	Match         string `protobuf:"bytes,7,opt,name=match,proto3" json:"match,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -283,15 +282,15 @@ var File_skep_control_v1_logs_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_logs_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/control/v1/logs.proto\x12\x0fskep.control.v1\x1a\x18skep/local/v1/logs.proto\x1a\x19skep/model/v1/level.proto\"\xec\x01\n" +
+	"\x1askep/control/v1/logs.proto\x12\x0fskep.control.v1\x1a\x18skep/local/v1/logs.proto\"\xe2\x01\n" +
 	"\x16ReadServiceLogsRequest\x12\x12\n" +
 	"\x04refs\x18\x01 \x03(\tR\x04refs\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x14\n" +
 	"\x05until\x18\x03 \x01(\x03R\x05until\x12\x17\n" +
 	"\x04tail\x18\x04 \x01(\x04H\x00R\x04tail\x88\x01\x01\x12\x16\n" +
 	"\x06follow\x18\x05 \x01(\bR\x06follow\x128\n" +
-	"\tpositions\x18\x06 \x03(\v2\x1a.skep.local.v1.LogPositionR\tpositions\x12\x1e\n" +
-	"\x05match\x18\a \x01(\tB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x05matchB\a\n" +
+	"\tpositions\x18\x06 \x03(\v2\x1a.skep.local.v1.LogPositionR\tpositions\x12\x14\n" +
+	"\x05match\x18\a \x01(\tR\x05matchB\a\n" +
 	"\x05_tail\"\x93\x01\n" +
 	"\x17ReadServiceLogsResponse\x12.\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x18.skep.control.v1.LogTaskR\x05tasks\x12,\n" +

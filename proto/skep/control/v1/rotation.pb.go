@@ -28,7 +28,7 @@ type RotateSecretRequest struct {
 	Ref       string                 `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`
 	// As in CreateSecretRequest.
 	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	// Start no rotation if the newest version has this data. Managers before feature level 5 can ignore it.
+	// Start no rotation if the newest version has this data.
 	IfChanged     bool `protobuf:"varint,4,opt,name=if_changed,json=ifChanged,proto3" json:"if_changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -453,14 +453,14 @@ var File_skep_control_v1_rotation_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_rotation_proto_rawDesc = "" +
 	"\n" +
-	"\x1eskep/control/v1/rotation.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\x1a\x1cskep/model/v1/rotation.proto\"\x83\x01\n" +
+	"\x1eskep/control/v1/rotation.proto\x12\x0fskep.control.v1\x1a\x1cskep/model/v1/rotation.proto\"y\n" +
 	"\x13RotateSecretRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\x12'\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1d\n" +
 	"\n" +
-	"if_changed\x18\x04 \x01(\bB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\tifChanged\"\x91\x01\n" +
+	"if_changed\x18\x04 \x01(\bR\tifChanged\"\x91\x01\n" +
 	"\x14RotateSecretResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12/\n" +
 	"\x05users\x18\x02 \x03(\v2\x19.skep.control.v1.FileUserR\x05users\x12\x1c\n" +

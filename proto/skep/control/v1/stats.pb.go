@@ -7,7 +7,6 @@
 package controlv1
 
 import (
-	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -27,7 +26,7 @@ type WatchStatsRequest struct {
 	// Tasks as in ExecStart, or services. Empty: all running tasks.
 	Refs []string `protobuf:"bytes,1,rep,name=refs,proto3" json:"refs,omitempty"`
 	// Pause between two values of a node in nanoseconds, from a second to ten minutes. The second value always follows
-	// after a second, so that rates are known. 0: a second, which is also what older versions send.
+	// after a second, so that rates are known. 0: a second.
 	Interval int64 `protobuf:"varint,2,opt,name=interval,proto3" json:"interval,omitempty"`
 	// Also send what the hosts of all ready nodes use.
 	Nodes         bool `protobuf:"varint,3,opt,name=nodes,proto3" json:"nodes,omitempty"`
@@ -94,7 +93,7 @@ type WatchStatsResponse struct {
 	// The running tasks, and the nodes that do not answer. Sent first, and again
 	// when a field changes.
 	Targets *StatsTargets `protobuf:"bytes,2,opt,name=targets,proto3" json:"targets,omitempty"`
-	// Absent: not requested, or the node has an older version.
+	// Absent: not requested.
 	Node          *NodeUsage `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -601,11 +600,11 @@ var File_skep_control_v1_stats_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\"m\n" +
+	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\"Y\n" +
 	"\x11WatchStatsRequest\x12\x12\n" +
-	"\x04refs\x18\x01 \x03(\tR\x04refs\x12$\n" +
-	"\binterval\x18\x02 \x01(\x03B\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\binterval\x12\x1e\n" +
-	"\x05nodes\x18\x03 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x05nodes\"\xaf\x01\n" +
+	"\x04refs\x18\x01 \x03(\tR\x04refs\x12\x1a\n" +
+	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x14\n" +
+	"\x05nodes\x18\x03 \x01(\bR\x05nodes\"\xaf\x01\n" +
 	"\x12WatchStatsResponse\x120\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.control.v1.TaskUsageR\x05tasks\x127\n" +
 	"\atargets\x18\x02 \x01(\v2\x1d.skep.control.v1.StatsTargetsR\atargets\x12.\n" +

@@ -7,7 +7,6 @@
 package controlv1
 
 import (
-	_ "github.com/skep-project/skep/proto/skep/model/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -315,9 +314,9 @@ var File_skep_control_v1_swarm_check_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_swarm_check_proto_rawDesc = "" +
 	"\n" +
-	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\"9\n" +
-	"\x11CheckSwarmRequest\x12$\n" +
-	"\badvisory\x18\x01 \x03(\tB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\badvisory\"I\n" +
+	"!skep/control/v1/swarm_check.proto\x12\x0fskep.control.v1\"/\n" +
+	"\x11CheckSwarmRequest\x12\x1a\n" +
+	"\badvisory\x18\x01 \x03(\tR\badvisory\"I\n" +
 	"\x12CheckSwarmResponse\x123\n" +
 	"\x06checks\x18\x01 \x03(\v2\x1b.skep.control.v1.SwarmCheckR\x06checks\"\xc0\x01\n" +
 	"\n" +

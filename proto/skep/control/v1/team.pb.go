@@ -431,7 +431,7 @@ type ListTeamsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// next_page of the previous response. Empty: the first page.
 	After []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
-	// The caller does not need TeamView.use. Managers of version 0.2 send it anyway.
+	// The caller does not need TeamView.use.
 	WithoutUse    bool `protobuf:"varint,2,opt,name=without_use,json=withoutUse,proto3" json:"without_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -538,8 +538,7 @@ func (x *ListTeamsResponse) GetNextPage() []byte {
 type GetTeamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Ref   string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
-	// Only for admins: refuse what RemoveTeam would refuse, or else describe its effect. RemoveTeam has no dry run, because a
-	// leader of version 0.2 would ignore that field and remove the team.
+	// Only for admins: refuse what RemoveTeam would refuse, or else describe its effect.
 	TryRemoval    bool `protobuf:"varint,2,opt,name=try_removal,json=tryRemoval,proto3" json:"try_removal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -596,7 +595,7 @@ type GetTeamResponse struct {
 	Objects []*TeamObject `protobuf:"bytes,2,rep,name=objects,proto3" json:"objects,omitempty"`
 	// Names of the users with a role in the team. Only admins get them.
 	Users []string `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
-	// The answer to try_removal. Managers of version 0.2 send none.
+	// The answer to try_removal.
 	Removal       *TeamChange `protobuf:"bytes,4,opt,name=removal,proto3" json:"removal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -760,7 +759,7 @@ var File_skep_control_v1_team_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_team_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/control/v1/team.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\x1a\x18skep/model/v1/team.proto\"a\n" +
+	"\x1askep/control/v1/team.proto\x12\x0fskep.control.v1\x1a\x18skep/model/v1/team.proto\"a\n" +
 	"\bTeamView\x12'\n" +
 	"\x04team\x18\x01 \x01(\v2\x13.skep.model.v1.TeamR\x04team\x12,\n" +
 	"\x03use\x18\x02 \x01(\v2\x1a.skep.model.v1.TeamAmountsR\x03use\"4\n" +
@@ -789,17 +788,17 @@ const file_skep_control_v1_team_proto_rawDesc = "" +
 	"\x04spec\x18\x04 \x01(\v2\x17.skep.model.v1.TeamSpecR\x04spec\x12\x17\n" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"I\n" +
 	"\x12UpdateTeamResponse\x123\n" +
-	"\x06change\x18\x01 \x01(\v2\x1b.skep.control.v1.TeamChangeR\x06change\"S\n" +
+	"\x06change\x18\x01 \x01(\v2\x1b.skep.control.v1.TeamChangeR\x06change\"I\n" +
 	"\x10ListTeamsRequest\x12\x14\n" +
-	"\x05after\x18\x01 \x01(\fR\x05after\x12)\n" +
-	"\vwithout_use\x18\x02 \x01(\bB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\n" +
+	"\x05after\x18\x01 \x01(\fR\x05after\x12\x1f\n" +
+	"\vwithout_use\x18\x02 \x01(\bR\n" +
 	"withoutUse\"a\n" +
 	"\x11ListTeamsResponse\x12/\n" +
 	"\x05teams\x18\x01 \x03(\v2\x19.skep.control.v1.TeamViewR\x05teams\x12\x1b\n" +
-	"\tnext_page\x18\x02 \x01(\fR\bnextPage\"M\n" +
+	"\tnext_page\x18\x02 \x01(\fR\bnextPage\"C\n" +
 	"\x0eGetTeamRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\x12)\n" +
-	"\vtry_removal\x18\x02 \x01(\bB\b\xa8\xbb\x18\x05\xb0\xbb\x18\x01R\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x1f\n" +
+	"\vtry_removal\x18\x02 \x01(\bR\n" +
 	"tryRemoval\"\xc4\x01\n" +
 	"\x0fGetTeamResponse\x12-\n" +
 	"\x04team\x18\x01 \x01(\v2\x19.skep.control.v1.TeamViewR\x04team\x125\n" +

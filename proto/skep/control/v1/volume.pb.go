@@ -739,7 +739,7 @@ type ReplaceVolumesRequest struct {
 	OnlyNew bool `protobuf:"varint,5,opt,name=only_new,json=onlyNew,proto3" json:"only_new,omitempty"`
 	// Only check the request. The sources need not exist yet.
 	DryRun bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// The backup from which the sources were filled. Below feature level 6, the swarm does not record it.
+	// The backup from which the sources were filled.
 	Origin        *v1.VolumeOrigin `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1040,7 +1040,7 @@ var File_skep_control_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x19skep/model/v1/level.proto\x1a\x1askep/model/v1/volume.proto\"\xf1\x01\n" +
+	"\x1cskep/control/v1/volume.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/volume.proto\"\xf1\x01\n" +
 	"\n" +
 	"VolumeView\x121\n" +
 	"\x06volume\x18\x01 \x01(\v2\x19.skep.model.v1.NodeVolumeR\x06volume\x12\x12\n" +
@@ -1095,7 +1095,7 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"1\n" +
 	"\x13UnpinVolumeResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xe5\x02\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\xdb\x02\n" +
 	"\x15ReplaceVolumesRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12M\n" +
@@ -1103,18 +1103,18 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x1b\n" +
 	"\thosts_off\x18\x04 \x03(\tR\bhostsOff\x12\x19\n" +
 	"\bonly_new\x18\x05 \x01(\bR\aonlyNew\x12\x17\n" +
-	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x12=\n" +
-	"\x06origin\x18\a \x01(\v2\x1b.skep.model.v1.VolumeOriginB\b\xa8\xbb\x18\x06\xb0\xbb\x18\x01R\x06origin\x1a:\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\x123\n" +
+	"\x06origin\x18\a \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x1a:\n" +
 	"\fSourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
 	"\x16ReplaceVolumesResponse\x12\x18\n" +
 	"\aawaited\x18\x01 \x01(\tR\aawaited\x12\x12\n" +
 	"\x04kept\x18\x02 \x03(\tR\x04kept\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xa2\x01\n" +
-	"\x10UseVolumeRequest\x125\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\x8a\x01\n" +
+	"\x10UseVolumeRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fB\x16\xa8\xbb\x18\x06\xba\xbb\x18\x0ectl volume useR\trequestId\x12\x12\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
 	"\x04copy\x18\x03 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x1b\n" +

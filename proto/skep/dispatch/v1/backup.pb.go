@@ -25,7 +25,7 @@ const (
 // recipients from its own copy of the state.
 type SaveBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The manager uploads the backup to the repository of the schedule, and does not run its command. Sent from feature level 6.
+	// The manager uploads the backup to the repository of the schedule, and does not run its command.
 	Upload        bool `protobuf:"varint,1,opt,name=upload,proto3" json:"upload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -640,10 +640,13 @@ type NodeConditions struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Conditions        []*v1.NodeCondition    `protobuf:"bytes,1,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	UnresponsiveTasks []*v1.UnresponsiveTask `protobuf:"bytes,2,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
-	// Absent: the node probes no other node, or its agent is older than feature level 6.
+	// Absent: the node probes no other node.
 	Peers *PeerReport `protobuf:"bytes,3,opt,name=peers,proto3" json:"peers,omitempty"`
-	// Absent: the node can write the logs of its containers. Managers before feature level 6 ignore it.
-	LogDiskFault  *v1.LogDiskFault `protobuf:"bytes,4,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	// Absent: the node can write the logs of its containers.
+	LogDiskFault *v1.LogDiskFault `protobuf:"bytes,4,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	// Managers before feature level 7 ignore these two fields.
+	MisplacedData []*v1.MisplacedData `protobuf:"bytes,5,rep,name=misplaced_data,json=misplacedData,proto3" json:"misplaced_data,omitempty"`
+	Deletions     *VolumeDeletions    `protobuf:"bytes,6,opt,name=deletions,proto3" json:"deletions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -702,6 +705,20 @@ func (x *NodeConditions) GetPeers() *PeerReport {
 func (x *NodeConditions) GetLogDiskFault() *v1.LogDiskFault {
 	if x != nil {
 		return x.LogDiskFault
+	}
+	return nil
+}
+
+func (x *NodeConditions) GetMisplacedData() []*v1.MisplacedData {
+	if x != nil {
+		return x.MisplacedData
+	}
+	return nil
+}
+
+func (x *NodeConditions) GetDeletions() *VolumeDeletions {
+	if x != nil {
+		return x.Deletions
 	}
 	return nil
 }
@@ -978,18 +995,15 @@ type SessionResponse struct {
 	End *SessionEnd `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	// One part of a complete set of assignments that is too large for one message. All
 	// parts have the same history and index. The last part is in assignments, with complete
-	// set, and only then does the agent apply the set. Sent only to agents with feature
-	// level 2 or higher.
+	// set, and only then does the agent apply the set.
 	AssignmentsPart *Assignments `protobuf:"bytes,8,opt,name=assignments_part,json=assignmentsPart,proto3" json:"assignments_part,omitempty"`
-	// The farewell of this session is committed. Managers with feature level 1 end the
-	// stream instead.
+	// The farewell of this session is committed.
 	FarewellCommitted bool `protobuf:"varint,9,opt,name=farewell_committed,json=farewellCommitted,proto3" json:"farewell_committed,omitempty"`
-	// Streams that managers want from this agent. Sent only to agents with feature level 2 or
-	// higher.
+	// Streams that managers want from this agent.
 	Dials []*DialRequest `protobuf:"bytes,10,rep,name=dials,proto3" json:"dials,omitempty"`
 	// The lease that the node gets with heartbeat. Absent: this heartbeat gives none.
 	Exclusive *ExclusiveLease `protobuf:"bytes,11,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	// Absent: no change. Sent only to agents with feature level 6 or higher.
+	// Absent: no change.
 	SpareImages   *SpareImages `protobuf:"bytes,12,opt,name=spare_images,json=spareImages,proto3" json:"spare_images,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1422,20 +1436,21 @@ type Assignments struct {
 	// another history than its own only with this confirmation.
 	Confirmed bool `protobuf:"varint,7,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// Objects that no task of the node refers to any more. The agent keeps an object until
-	// it is listed here or is missing in a complete set. Sent only to agents with feature
-	// level 2 or higher.
+	// it is listed here or is missing in a complete set.
 	DropObjects []*ObjectRef `protobuf:"bytes,8,rep,name=drop_objects,json=dropObjects,proto3" json:"drop_objects,omitempty"`
 	// The networks of the node's tasks. Absent: no change, or with complete, the node has no
-	// task in a network. Sent only to agents with feature level 2 or higher.
+	// task in a network.
 	Networks *NetworkState `protobuf:"bytes,9,opt,name=networks,proto3" json:"networks,omitempty"`
 	// Secrets and configs that tasks in this message need and that this session has not sent.
 	// The agent keeps them in memory only, until they are in drop_objects or missing in a
-	// complete set. Sent only to agents with feature level 2 or higher.
+	// complete set.
 	Files []*FileData `protobuf:"bytes,10,rep,name=files,proto3" json:"files,omitempty"`
-	// Absent: no change, or with complete, the node has no attachment. Sent only to agents with feature level 5 or higher.
+	// Absent: no change, or with complete, the node has no attachment.
 	VolumeAttachments *AssignedAttachments `protobuf:"bytes,11,opt,name=volume_attachments,json=volumeAttachments,proto3" json:"volume_attachments,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// In a complete set: the pinned volumes of the node whose generation the managers know, also those without a task.
+	Volumes       []*AssignedVolume `protobuf:"bytes,12,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Assignments) Reset() {
@@ -1545,6 +1560,13 @@ func (x *Assignments) GetVolumeAttachments() *AssignedAttachments {
 	return nil
 }
 
+func (x *Assignments) GetVolumes() []*AssignedVolume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 // FileData is the content of a secret or config.
 type FileData struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1615,8 +1637,8 @@ type NetworkState struct {
 	// Log time of the oldest change in the message, in Unix nanoseconds. 0 in a complete set, and if objects are
 	// only dropped.
 	ChangedAt int64 `protobuf:"varint,6,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
-	// Only a node with a task of a team receives these two, and only with feature level 4 or higher. While the swarm has a limited
-	// port, every node with feature level 6 receives the hosts.
+	// Only a node with a task of a team receives these two. While the swarm has a limited
+	// port, every node receives the hosts.
 	Teams         []*NetworkTeam `protobuf:"bytes,7,rep,name=teams,proto3" json:"teams,omitempty"`
 	Hosts         []*NetworkHost `protobuf:"bytes,8,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1723,9 +1745,9 @@ type DataPath struct {
 	ChecksAddresses bool `protobuf:"varint,5,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
 	// Time in nanoseconds after which the node resets open connections to a silent node. 0: never.
 	ResetAfter int64 `protobuf:"varint,6,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
-	// The floating addresses of the swarm. A node with feature level 5 receives them also if it has no other network object.
+	// The floating addresses of the swarm. A node receives them even if it has no other network object.
 	FloatingAddresses []*FloatingAddress `protobuf:"bytes,7,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
-	// Numbers of the peers that the node probes even if they have no task. These peers probe it too. From feature level 6.
+	// Numbers of the peers that the node probes even if they have no task. These peers probe it too.
 	Neighbors     []uint32 `protobuf:"varint,8,rep,packed,name=neighbors,proto3" json:"neighbors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2060,11 +2082,11 @@ type NetworkTask struct {
 	// Replaces hostname if the name resolves only in the networks of the team.
 	TeamHostname string `protobuf:"bytes,14,opt,name=team_hostname,json=teamHostname,proto3" json:"team_hostname,omitempty"`
 	// Its host ports at the floating addresses. A node without a ready task of its own for such a port sends the connections
-	// to published_address. From feature level 6.
+	// to published_address.
 	FloatingPorts []*FloatingPorts `protobuf:"bytes,15,rep,name=floating_ports,json=floatingPorts,proto3" json:"floating_ports,omitempty"`
 	// Its host ports for some clients only, see NetworkService.limited_ports.
 	LimitedHostPorts []*v1.PublishedPort `protobuf:"bytes,16,rep,name=limited_host_ports,json=limitedHostPorts,proto3" json:"limited_host_ports,omitempty"`
-	// Its service has limited ports, and its node has an older agent, which refuses their connections. From feature level 6.
+	// Its service has limited ports, and its node has an older agent, which refuses their connections.
 	OnOlderNode   bool `protobuf:"varint,17,opt,name=on_older_node,json=onOlderNode,proto3" json:"on_older_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2404,7 +2426,7 @@ type Assignment struct {
 	// Ids of the cluster volumes of the task, by name.
 	ClusterVolumes map[string][]byte `protobuf:"bytes,11,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The task belongs to an update that must keep the port of its HTTP or TCP check reachable. An answer on loopback alone
-	// does not make the task healthy. From feature level 6.
+	// does not make the task healthy.
 	MustBeReachable bool `protobuf:"varint,12,opt,name=must_be_reachable,json=mustBeReachable,proto3" json:"must_be_reachable,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2645,7 +2667,9 @@ type RelayRequest struct {
 	Complete bool `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`
 	// Clock of the manager, Unix nanoseconds. The leader computes from it how far the two
 	// clocks differ.
-	Clock         int64 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`
+	Clock int64 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`
+	// Agents that the manager has refused since its last message, because their version is too old.
+	Refused       []*RefusedAgent `protobuf:"bytes,7,rep,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2722,6 +2746,74 @@ func (x *RelayRequest) GetClock() int64 {
 	return 0
 }
 
+func (x *RelayRequest) GetRefused() []*RefusedAgent {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+// RefusedAgent has the version that a node has stated in its hello.
+type RefusedAgent struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefusedAgent) Reset() {
+	*x = RefusedAgent{}
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefusedAgent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefusedAgent) ProtoMessage() {}
+
+func (x *RefusedAgent) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefusedAgent.ProtoReflect.Descriptor instead.
+func (*RefusedAgent) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RefusedAgent) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *RefusedAgent) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *RefusedAgent) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
 // Liveness describes the session of one node. It contains the age of the last heartbeat
 // and not its time, because the clocks of managers differ.
 type Liveness struct {
@@ -2762,7 +2854,7 @@ type Liveness struct {
 
 func (x *Liveness) Reset() {
 	*x = Liveness{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2774,7 +2866,7 @@ func (x *Liveness) String() string {
 func (*Liveness) ProtoMessage() {}
 
 func (x *Liveness) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[26]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2879,7 @@ func (x *Liveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Liveness.ProtoReflect.Descriptor instead.
 func (*Liveness) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{26}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Liveness) GetNode() []byte {
@@ -2899,7 +2991,7 @@ type NodeReports struct {
 
 func (x *NodeReports) Reset() {
 	*x = NodeReports{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3003,7 @@ func (x *NodeReports) String() string {
 func (*NodeReports) ProtoMessage() {}
 
 func (x *NodeReports) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[27]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3016,7 @@ func (x *NodeReports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReports.ProtoReflect.Descriptor instead.
 func (*NodeReports) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{27}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NodeReports) GetNode() []byte {
@@ -2957,7 +3049,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +3061,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[28]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +3074,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{28}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RelayResponse) GetHello() *v11.Hello {
@@ -3030,7 +3122,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3134,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[29]
+	mi := &file_skep_dispatch_v1_dispatch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3147,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{29}
+	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HeartbeatAck) GetNode() []byte {
@@ -3097,7 +3189,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1askep/dispatch/v1/csi.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\"skep/dispatch/v1/spare_image.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1askep/dispatch/v1/csi.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1fskep/dispatch/v1/floating.proto\x1a\"skep/dispatch/v1/spare_image.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a&skep/dispatch/v1/volume_deletion.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a$skep/model/v1/anonymous_volume.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -3123,14 +3215,16 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\b \x01(\v2 .skep.dispatch.v1.NodeConditionsR\n" +
 	"conditions\x12\x18\n" +
-	"\aapplied\x18\t \x01(\x04R\aapplied\"\x95\x02\n" +
+	"\aapplied\x18\t \x01(\x04R\aapplied\"\x9b\x03\n" +
 	"\x0eNodeConditions\x12<\n" +
 	"\n" +
 	"conditions\x18\x01 \x03(\v2\x1c.skep.model.v1.NodeConditionR\n" +
 	"conditions\x12N\n" +
 	"\x12unresponsive_tasks\x18\x02 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\x122\n" +
 	"\x05peers\x18\x03 \x01(\v2\x1c.skep.dispatch.v1.PeerReportR\x05peers\x12A\n" +
-	"\x0elog_disk_fault\x18\x04 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\"X\n" +
+	"\x0elog_disk_fault\x18\x04 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\x12C\n" +
+	"\x0emisplaced_data\x18\x05 \x03(\v2\x1c.skep.model.v1.MisplacedDataR\rmisplacedData\x12?\n" +
+	"\tdeletions\x18\x06 \x01(\v2!.skep.dispatch.v1.VolumeDeletionsR\tdeletions\"X\n" +
 	"\n" +
 	"PeerReport\x12\x1c\n" +
 	"\tanswering\x18\x01 \x03(\rR\tanswering\x12\x16\n" +
@@ -3197,7 +3291,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x0fREASON_REPLACED\x10\x02\x12\x12\n" +
 	"\x0eREASON_REVOKED\x10\x03\x12\x11\n" +
 	"\rREASON_BEHIND\x10\x04\x12\x10\n" +
-	"\fREASON_CLONE\x10\x05\"\xf9\x03\n" +
+	"\fREASON_CLONE\x10\x05\"\xb5\x04\n" +
 	"\vAssignments\x12\x18\n" +
 	"\ahistory\x18\x01 \x01(\fR\ahistory\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -3210,7 +3304,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bnetworks\x18\t \x01(\v2\x1e.skep.dispatch.v1.NetworkStateR\bnetworks\x120\n" +
 	"\x05files\x18\n" +
 	" \x03(\v2\x1a.skep.dispatch.v1.FileDataR\x05files\x12T\n" +
-	"\x12volume_attachments\x18\v \x01(\v2%.skep.dispatch.v1.AssignedAttachmentsR\x11volumeAttachments\".\n" +
+	"\x12volume_attachments\x18\v \x01(\v2%.skep.dispatch.v1.AssignedAttachmentsR\x11volumeAttachments\x12:\n" +
+	"\avolumes\x18\f \x03(\v2 .skep.dispatch.v1.AssignedVolumeR\avolumes\".\n" +
 	"\bFileData\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\xaf\x03\n" +
@@ -3315,14 +3410,19 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\aone_off\x18\b \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x1a@\n" +
 	"\x12ServiceLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf7\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x02\n" +
 	"\fRelayRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x126\n" +
 	"\bliveness\x18\x02 \x03(\v2\x1a.skep.dispatch.v1.LivenessR\bliveness\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x127\n" +
 	"\areports\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.NodeReportsR\areports\x12\x1a\n" +
 	"\bcomplete\x18\x05 \x01(\bR\bcomplete\x12\x14\n" +
-	"\x05clock\x18\x06 \x01(\x03R\x05clock\"\x84\x04\n" +
+	"\x05clock\x18\x06 \x01(\x03R\x05clock\x128\n" +
+	"\arefused\x18\a \x03(\v2\x1e.skep.dispatch.v1.RefusedAgentR\arefused\"a\n" +
+	"\fRefusedAgent\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\fR\x04node\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12#\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\"\x84\x04\n" +
 	"\bLiveness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\fR\x04boot\x12\x18\n" +
@@ -3418,7 +3518,7 @@ func file_skep_dispatch_v1_dispatch_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_dispatch_v1_dispatch_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_skep_dispatch_v1_dispatch_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(StreamKind)(0),              // 0: skep.dispatch.v1.StreamKind
 	(ObjectKind)(0),              // 1: skep.dispatch.v1.ObjectKind
@@ -3449,125 +3549,132 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*Assignment)(nil),           // 26: skep.dispatch.v1.Assignment
 	(*Template)(nil),             // 27: skep.dispatch.v1.Template
 	(*RelayRequest)(nil),         // 28: skep.dispatch.v1.RelayRequest
-	(*Liveness)(nil),             // 29: skep.dispatch.v1.Liveness
-	(*NodeReports)(nil),          // 30: skep.dispatch.v1.NodeReports
-	(*RelayResponse)(nil),        // 31: skep.dispatch.v1.RelayResponse
-	(*HeartbeatAck)(nil),         // 32: skep.dispatch.v1.HeartbeatAck
-	nil,                          // 33: skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	nil,                          // 34: skep.dispatch.v1.Template.ServiceLabelsEntry
-	(*v1.NodeDescription)(nil),   // 35: skep.model.v1.NodeDescription
-	(v1.Farewell)(0),             // 36: skep.model.v1.Farewell
-	(*v1.NodeCondition)(nil),     // 37: skep.model.v1.NodeCondition
-	(*v1.UnresponsiveTask)(nil),  // 38: skep.model.v1.UnresponsiveTask
-	(*v1.LogDiskFault)(nil),      // 39: skep.model.v1.LogDiskFault
-	(*v11.Hello)(nil),            // 40: skep.rpc.v1.Hello
-	(*v1.TaskStatus)(nil),        // 41: skep.model.v1.TaskStatus
-	(*v12.ManagerList)(nil),      // 42: skep.ca.v1.ManagerList
-	(*ExclusiveLease)(nil),       // 43: skep.dispatch.v1.ExclusiveLease
-	(*SpareImages)(nil),          // 44: skep.dispatch.v1.SpareImages
-	(v1.Role)(0),                 // 45: skep.model.v1.Role
-	(*WitnessState)(nil),         // 46: skep.dispatch.v1.WitnessState
-	(*v1.TrustBundle)(nil),       // 47: skep.model.v1.TrustBundle
-	(*AssignedAttachments)(nil),  // 48: skep.dispatch.v1.AssignedAttachments
-	(*NetworkTeam)(nil),          // 49: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 50: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 51: skep.model.v1.DataPathEncryption
-	(*FloatingAddress)(nil),      // 52: skep.dispatch.v1.FloatingAddress
-	(*v1.Attachment)(nil),        // 53: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 54: skep.model.v1.PublishedPort
-	(*FloatingPorts)(nil),        // 55: skep.dispatch.v1.FloatingPorts
-	(*v1.NetworkMembership)(nil), // 56: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 57: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 58: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 59: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 60: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 61: skep.model.v1.RegistryAuth
-	(*v1.OneOff)(nil),            // 62: skep.model.v1.OneOff
+	(*RefusedAgent)(nil),         // 29: skep.dispatch.v1.RefusedAgent
+	(*Liveness)(nil),             // 30: skep.dispatch.v1.Liveness
+	(*NodeReports)(nil),          // 31: skep.dispatch.v1.NodeReports
+	(*RelayResponse)(nil),        // 32: skep.dispatch.v1.RelayResponse
+	(*HeartbeatAck)(nil),         // 33: skep.dispatch.v1.HeartbeatAck
+	nil,                          // 34: skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	nil,                          // 35: skep.dispatch.v1.Template.ServiceLabelsEntry
+	(*v1.NodeDescription)(nil),   // 36: skep.model.v1.NodeDescription
+	(v1.Farewell)(0),             // 37: skep.model.v1.Farewell
+	(*v1.NodeCondition)(nil),     // 38: skep.model.v1.NodeCondition
+	(*v1.UnresponsiveTask)(nil),  // 39: skep.model.v1.UnresponsiveTask
+	(*v1.LogDiskFault)(nil),      // 40: skep.model.v1.LogDiskFault
+	(*v1.MisplacedData)(nil),     // 41: skep.model.v1.MisplacedData
+	(*VolumeDeletions)(nil),      // 42: skep.dispatch.v1.VolumeDeletions
+	(*v11.Hello)(nil),            // 43: skep.rpc.v1.Hello
+	(*v1.TaskStatus)(nil),        // 44: skep.model.v1.TaskStatus
+	(*v12.ManagerList)(nil),      // 45: skep.ca.v1.ManagerList
+	(*ExclusiveLease)(nil),       // 46: skep.dispatch.v1.ExclusiveLease
+	(*SpareImages)(nil),          // 47: skep.dispatch.v1.SpareImages
+	(v1.Role)(0),                 // 48: skep.model.v1.Role
+	(*WitnessState)(nil),         // 49: skep.dispatch.v1.WitnessState
+	(*v1.TrustBundle)(nil),       // 50: skep.model.v1.TrustBundle
+	(*AssignedAttachments)(nil),  // 51: skep.dispatch.v1.AssignedAttachments
+	(*AssignedVolume)(nil),       // 52: skep.dispatch.v1.AssignedVolume
+	(*NetworkTeam)(nil),          // 53: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 54: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 55: skep.model.v1.DataPathEncryption
+	(*FloatingAddress)(nil),      // 56: skep.dispatch.v1.FloatingAddress
+	(*v1.Attachment)(nil),        // 57: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 58: skep.model.v1.PublishedPort
+	(*FloatingPorts)(nil),        // 59: skep.dispatch.v1.FloatingPorts
+	(*v1.NetworkMembership)(nil), // 60: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 61: skep.model.v1.TaskState
+	(*v1.TeamSpec)(nil),          // 62: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 63: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 64: skep.model.v1.RegistryAuth
+	(*v1.OneOff)(nil),            // 65: skep.model.v1.OneOff
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
 	10, // 1: skep.dispatch.v1.SessionRequest.open:type_name -> skep.dispatch.v1.Open
 	11, // 2: skep.dispatch.v1.SessionRequest.reports:type_name -> skep.dispatch.v1.Reports
-	35, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
-	36, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
+	36, // 3: skep.dispatch.v1.SessionRequest.description:type_name -> skep.model.v1.NodeDescription
+	37, // 4: skep.dispatch.v1.SessionRequest.farewell:type_name -> skep.model.v1.Farewell
 	8,  // 5: skep.dispatch.v1.SessionRequest.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	37, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
-	38, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	38, // 6: skep.dispatch.v1.NodeConditions.conditions:type_name -> skep.model.v1.NodeCondition
+	39, // 7: skep.dispatch.v1.NodeConditions.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
 	9,  // 8: skep.dispatch.v1.NodeConditions.peers:type_name -> skep.dispatch.v1.PeerReport
-	39, // 9: skep.dispatch.v1.NodeConditions.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	40, // 10: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
-	12, // 11: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
-	41, // 12: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
-	14, // 13: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
-	17, // 14: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
-	42, // 15: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
-	15, // 16: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
-	16, // 17: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
-	17, // 18: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
-	3,  // 19: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	43, // 20: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	44, // 21: skep.dispatch.v1.SessionResponse.spare_images:type_name -> skep.dispatch.v1.SpareImages
-	40, // 22: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
-	45, // 23: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
-	46, // 24: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	47, // 25: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
-	2,  // 26: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
-	26, // 27: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
-	27, // 28: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
-	25, // 29: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
-	19, // 30: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
-	18, // 31: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	48, // 32: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
-	20, // 33: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	21, // 34: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	22, // 35: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	23, // 36: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	24, // 37: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	49, // 38: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	50, // 39: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	51, // 40: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	52, // 41: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
-	53, // 42: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	54, // 43: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	55, // 44: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
-	54, // 45: skep.dispatch.v1.NetworkTask.limited_host_ports:type_name -> skep.model.v1.PublishedPort
-	53, // 46: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	56, // 47: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	54, // 48: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	54, // 49: skep.dispatch.v1.NetworkService.limited_ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 50: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	57, // 51: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	58, // 52: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	59, // 53: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	33, // 54: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
-	34, // 55: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	60, // 56: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	61, // 57: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	62, // 58: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
-	40, // 59: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	29, // 60: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	30, // 61: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	36, // 62: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	35, // 63: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 64: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	12, // 65: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	40, // 66: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	32, // 67: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 68: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	43, // 69: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 70: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	28, // 71: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 72: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 73: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	13, // 74: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	31, // 75: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 76: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 77: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	74, // [74:78] is the sub-list for method output_type
-	70, // [70:74] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	40, // 9: skep.dispatch.v1.NodeConditions.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	41, // 10: skep.dispatch.v1.NodeConditions.misplaced_data:type_name -> skep.model.v1.MisplacedData
+	42, // 11: skep.dispatch.v1.NodeConditions.deletions:type_name -> skep.dispatch.v1.VolumeDeletions
+	43, // 12: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
+	12, // 13: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
+	44, // 14: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
+	14, // 15: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
+	17, // 16: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
+	45, // 17: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
+	15, // 18: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
+	16, // 19: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
+	17, // 20: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
+	3,  // 21: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	46, // 22: skep.dispatch.v1.SessionResponse.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	47, // 23: skep.dispatch.v1.SessionResponse.spare_images:type_name -> skep.dispatch.v1.SpareImages
+	43, // 24: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
+	48, // 25: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
+	49, // 26: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
+	50, // 27: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	2,  // 28: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
+	26, // 29: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
+	27, // 30: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
+	25, // 31: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
+	19, // 32: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
+	18, // 33: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
+	51, // 34: skep.dispatch.v1.Assignments.volume_attachments:type_name -> skep.dispatch.v1.AssignedAttachments
+	52, // 35: skep.dispatch.v1.Assignments.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	20, // 36: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	21, // 37: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	22, // 38: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	23, // 39: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	24, // 40: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	53, // 41: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	54, // 42: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	55, // 43: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	56, // 44: skep.dispatch.v1.DataPath.floating_addresses:type_name -> skep.dispatch.v1.FloatingAddress
+	57, // 45: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	58, // 46: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	59, // 47: skep.dispatch.v1.NetworkTask.floating_ports:type_name -> skep.dispatch.v1.FloatingPorts
+	58, // 48: skep.dispatch.v1.NetworkTask.limited_host_ports:type_name -> skep.model.v1.PublishedPort
+	57, // 49: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	60, // 50: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	58, // 51: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	58, // 52: skep.dispatch.v1.NetworkService.limited_ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 53: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	61, // 54: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	52, // 55: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	62, // 56: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	34, // 57: skep.dispatch.v1.Assignment.cluster_volumes:type_name -> skep.dispatch.v1.Assignment.ClusterVolumesEntry
+	35, // 58: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	63, // 59: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	64, // 60: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	65, // 61: skep.dispatch.v1.Template.one_off:type_name -> skep.model.v1.OneOff
+	43, // 62: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	30, // 63: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	31, // 64: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	29, // 65: skep.dispatch.v1.RelayRequest.refused:type_name -> skep.dispatch.v1.RefusedAgent
+	37, // 66: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	36, // 67: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 68: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	12, // 69: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	43, // 70: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	33, // 71: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 72: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	46, // 73: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 74: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	28, // 75: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 76: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 77: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	13, // 78: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	32, // 79: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 80: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 81: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	78, // [78:82] is the sub-list for method output_type
+	74, // [74:78] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3581,6 +3688,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 	file_skep_dispatch_v1_spare_image_proto_init()
 	file_skep_dispatch_v1_team_proto_init()
 	file_skep_dispatch_v1_volume_proto_init()
+	file_skep_dispatch_v1_volume_deletion_proto_init()
 	file_skep_dispatch_v1_witness_proto_init()
 	file_skep_dispatch_v1_dispatch_proto_msgTypes[2].OneofWrappers = []any{}
 	file_skep_dispatch_v1_dispatch_proto_msgTypes[3].OneofWrappers = []any{}
@@ -3590,7 +3698,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_dispatch_proto_rawDesc), len(file_skep_dispatch_v1_dispatch_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -137,7 +137,7 @@ type NetworkHost struct {
 	Addresses []string `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Ports that running tasks publish on this node only.
 	Ports []*v1.PublishedPort `protobuf:"bytes,3,rep,name=ports,proto3" json:"ports,omitempty"`
-	// Such ports for some clients only, without these clients. Containers must not reach them. From feature level 6.
+	// Such ports for some clients only, without these clients. Containers must not reach them.
 	LimitedPorts []*v1.PublishedPort `protobuf:"bytes,4,rep,name=limited_ports,json=limitedPorts,proto3" json:"limited_ports,omitempty"`
 	// Its agent does not keep containers from limited ports. Set only while the swarm has such a port.
 	Older         bool `protobuf:"varint,5,opt,name=older,proto3" json:"older,omitempty"`

@@ -29,7 +29,9 @@ type AssignedVolume struct {
 	Id   []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The node must have the data. False: the task may be the first one, which creates the volume.
-	Used          bool `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	Used bool `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	// As in skep.model.v1.Volume. The node gives no task data with a lower counter.
+	Generation    uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -83,6 +85,13 @@ func (x *AssignedVolume) GetUsed() bool {
 		return x.Used
 	}
 	return false
+}
+
+func (x *AssignedVolume) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
 }
 
 // ListVolumesRequest asks a node for its volumes.
@@ -603,9 +612,11 @@ type ReceiveVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Move  []byte                 `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
 	// The copy gets its name, id, labels, origin and time of creation.
-	Volume        *v1.NodeVolume `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
-	From          *VolumePeer    `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
-	Port          uint32         `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	Volume *v1.NodeVolume `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	From   *VolumePeer    `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	Port   uint32         `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	// As in skep.model.v1.Volume. The copy gets a higher counter.
+	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -664,6 +675,13 @@ func (x *ReceiveVolumeRequest) GetFrom() *VolumePeer {
 func (x *ReceiveVolumeRequest) GetPort() uint32 {
 	if x != nil {
 		return x.Port
+	}
+	return 0
+}
+
+func (x *ReceiveVolumeRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
 	}
 	return 0
 }
@@ -728,14 +746,15 @@ type RenameVolumeRequest struct {
 	// The id beside the data, and its new name.
 	Id   []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Both as in skep.model.v1.VolumeReplacement. If source equals name, the node only checks that it has the data. It needs feature
-	// level 6 for that.
+	// Both as in skep.model.v1.VolumeReplacement. If source equals name, the node only checks that it has the data.
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
 	KeepAs string `protobuf:"bytes,4,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
 	// Rename nothing. Only check that it is possible, and write the source to the disk if it exists.
 	Prepare bool `protobuf:"varint,5,opt,name=prepare,proto3" json:"prepare,omitempty"`
 	// The node writes it beside the data, unless it is absent.
-	Origin        *v1.VolumeOrigin `protobuf:"bytes,6,opt,name=origin,proto3" json:"origin,omitempty"`
+	Origin *v1.VolumeOrigin `protobuf:"bytes,6,opt,name=origin,proto3" json:"origin,omitempty"`
+	// As in skep.model.v1.Volume. The data gets a higher counter, because an operator has accepted it. 0: the counter stays.
+	Generation    uint64 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +831,13 @@ func (x *RenameVolumeRequest) GetOrigin() *v1.VolumeOrigin {
 	return nil
 }
 
+func (x *RenameVolumeRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 type RenameVolumeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node has a volume with the name keep_as, or would have one.
@@ -861,11 +887,14 @@ var File_skep_dispatch_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/dispatch/v1/volume.proto\x12\x10skep.dispatch.v1\x1a\x1askep/model/v1/volume.proto\"H\n" +
+	"\x1dskep/dispatch/v1/volume.proto\x12\x10skep.dispatch.v1\x1a\x1askep/model/v1/volume.proto\"h\n" +
 	"\x0eAssignedVolume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
-	"\x04used\x18\x03 \x01(\bR\x04used\"@\n" +
+	"\x04used\x18\x03 \x01(\bR\x04used\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04R\n" +
+	"generation\"@\n" +
 	"\x12ListVolumesRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12\x14\n" +
 	"\x05sizes\x18\x02 \x01(\bR\x05sizes\"J\n" +
@@ -902,22 +931,28 @@ const file_skep_dispatch_v1_volume_proto_rawDesc = "" +
 	"\x05ended\x18\x05 \x03(\fR\x05ended\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\bR\x03end\"(\n" +
 	"\x12SendVolumeResponse\x12\x12\n" +
-	"\x04port\x18\x01 \x01(\rR\x04port\"\xa3\x01\n" +
+	"\x04port\x18\x01 \x01(\rR\x04port\"\xc3\x01\n" +
 	"\x14ReceiveVolumeRequest\x12\x12\n" +
 	"\x04move\x18\x01 \x01(\fR\x04move\x121\n" +
 	"\x06volume\x18\x02 \x01(\v2\x19.skep.model.v1.NodeVolumeR\x06volume\x120\n" +
 	"\x04from\x18\x03 \x01(\v2\x1c.skep.dispatch.v1.VolumePeerR\x04from\x12\x12\n" +
-	"\x04port\x18\x04 \x01(\rR\x04port\"C\n" +
+	"\x04port\x18\x04 \x01(\rR\x04port\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x05 \x01(\x04R\n" +
+	"generation\"C\n" +
 	"\x15ReceiveVolumeResponse\x12\x16\n" +
 	"\x06copied\x18\x01 \x01(\x03R\x06copied\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done\"\xb9\x01\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\"\xd9\x01\n" +
 	"\x13RenameVolumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12\x17\n" +
 	"\akeep_as\x18\x04 \x01(\tR\x06keepAs\x12\x18\n" +
 	"\aprepare\x18\x05 \x01(\bR\aprepare\x123\n" +
-	"\x06origin\x18\x06 \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\"*\n" +
+	"\x06origin\x18\x06 \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x12\x1e\n" +
+	"\n" +
+	"generation\x18\a \x01(\x04R\n" +
+	"generation\"*\n" +
 	"\x14RenameVolumeResponse\x12\x12\n" +
 	"\x04kept\x18\x01 \x01(\bR\x04keptB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 

@@ -44,9 +44,9 @@ const (
 	Kind_KIND_CONFIG         Kind = 12
 	Kind_KIND_VOLUME         Kind = 13
 	Kind_KIND_NODE_FAILURE   Kind = 14
-	Kind_KIND_TEAM           Kind = 15 // from feature level 4
-	Kind_KIND_ISSUER         Kind = 16 // from feature level 4
-	Kind_KIND_CLUSTER_VOLUME Kind = 17 // from feature level 5
+	Kind_KIND_TEAM           Kind = 15
+	Kind_KIND_ISSUER         Kind = 16
+	Kind_KIND_CLUSTER_VOLUME Kind = 17
 	// Not an object in the state: watches use this kind for an Event.
 	Kind_KIND_NOTE Kind = 30
 	// Not an object in the state: watches use this kind for new records in the audit trail.
@@ -513,7 +513,7 @@ type AuditEvent struct {
 	// Unix nanoseconds.
 	Count uint64 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	First int64  `protobuf:"varint,6,opt,name=first,proto3" json:"first,omitempty"`
-	// The objects that the call uses. Only set at feature level 2 or higher.
+	// The objects that the call uses.
 	Objects []*AuditObject `protobuf:"bytes,7,rep,name=objects,proto3" json:"objects,omitempty"`
 	// The manager recorded the call before it sent the call to a node, where it can fail. Only
 	// set at feature level 3 or higher.
@@ -1038,14 +1038,14 @@ type TaskUpdate struct {
 	Reason *string `protobuf:"bytes,5,opt,name=reason,proto3,oneof" json:"reason,omitempty"`
 	// Delete the task. The fields desired, node and reason are then not set.
 	Delete bool `protobuf:"varint,6,opt,name=delete,proto3" json:"delete,omitempty"`
-	// Addresses of the task, if node places it. From feature level 2.
+	// Addresses of the task, if node places it.
 	Attachments []*v1.Attachment `protobuf:"bytes,7,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// As in TaskCreate, if node places the task.
 	Volumes []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// The task becomes the incumbent of its slot. This releases a held task: its desired state becomes RUNNING. From
 	// feature level 4.
 	TakesOver bool `protobuf:"varint,9,opt,name=takes_over,json=takesOver,proto3" json:"takes_over,omitempty"`
-	// Sets that field of Task, together with a new desired state. From feature level 4.
+	// Sets that field of Task, together with a new desired state.
 	Interrupted bool `protobuf:"varint,10,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	// As in TaskCreate.
 	ClusterVolumes [][]byte `protobuf:"bytes,11,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
@@ -1175,21 +1175,21 @@ type TaskCreate struct {
 	// managers refuse a new task if its slot has a task that should run and is not listed
 	// here.
 	MayRunWith [][]byte `protobuf:"bytes,6,rep,name=may_run_with,json=mayRunWith,proto3" json:"may_run_with,omitempty"`
-	// Addresses of the task, if node is set. From feature level 2. Managers refuse an address
+	// Addresses of the task, if node is set. Managers refuse an address
 	// that another task or service has, or had until a minute ago.
 	Attachments []*v1.Attachment `protobuf:"bytes,7,rep,name=attachments,proto3" json:"attachments,omitempty"`
-	// Pinned volumes of the task, if node is set. From feature level 2. Managers refuse the task if a
+	// Pinned volumes of the task, if node is set. Managers refuse the task if a
 	// volume is on another node. A volume with a name is new: the same entry pins it to the node of the
 	// task, unless another volume has the name. A volume with only an id must exist.
 	Volumes []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Run of a job that the task belongs to, as in Task. Managers refuse a new task if another
-	// one of this run has completed in the slot. From feature level 2.
+	// one of this run has completed in the slot.
 	Run uint64 `protobuf:"varint,9,opt,name=run,proto3" json:"run,omitempty"`
-	// As in Task. A held task gets the desired state READY. From feature level 4.
+	// As in Task. A held task gets the desired state READY.
 	Role        v1.TaskRole    `protobuf:"varint,10,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
 	Memory      *v1.SlotMemory `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
 	Interrupted bool           `protobuf:"varint,12,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	// Ids of the cluster volumes of the task, if it gets a node. From feature level 5.
+	// Ids of the cluster volumes of the task, if it gets a node.
 	ClusterVolumes [][]byte `protobuf:"bytes,13,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1808,7 +1808,6 @@ type Operation_PutNodeFailure struct {
 }
 
 type Operation_PutTeam struct {
-	// From feature level 4.
 	PutTeam *v1.Team `protobuf:"bytes,24,opt,name=put_team,json=putTeam,proto3,oneof"`
 }
 
@@ -1825,7 +1824,6 @@ type Operation_LeaseEnded struct {
 }
 
 type Operation_PutClusterVolume struct {
-	// From feature level 5.
 	PutClusterVolume *v1.ClusterVolume `protobuf:"bytes,26,opt,name=put_cluster_volume,json=putClusterVolume,proto3,oneof"`
 }
 
@@ -2315,9 +2313,11 @@ type NodeObservation struct {
 	Node   []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Status *v1.NodeStatus         `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
 	// The new description. Absent: no change.
-	Description   *v1.NodeDescription `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Description *v1.NodeDescription `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
+	// The counters that the node has reported. Apply compares them with its pinned volumes. From feature level 7.
+	VolumeGenerations []*v1.VolumeGeneration `protobuf:"bytes,4,rep,name=volume_generations,json=volumeGenerations,proto3" json:"volume_generations,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NodeObservation) Reset() {
@@ -2367,6 +2367,13 @@ func (x *NodeObservation) GetStatus() *v1.NodeStatus {
 func (x *NodeObservation) GetDescription() *v1.NodeDescription {
 	if x != nil {
 		return x.Description
+	}
+	return nil
+}
+
+func (x *NodeObservation) GetVolumeGenerations() []*v1.VolumeGeneration {
+	if x != nil {
+		return x.VolumeGenerations
 	}
 	return nil
 }
@@ -2499,9 +2506,11 @@ type Event struct {
 	Type   string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
 	// Id of the node that the event is about. Empty: the event is not about a node.
-	Node          []byte            `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	Reason        string            `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Attributes    map[string]string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Node       []byte            `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	Reason     string            `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Attributes map[string]string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Name of the object, if the event is about a volume of the node. From feature level 7.
+	Name          string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2569,6 +2578,13 @@ func (x *Event) GetAttributes() map[string]string {
 		return x.Attributes
 	}
 	return nil
+}
+
+func (x *Event) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
 }
 
 // Record is one item of a decrypted snapshot. Each record is preceded by its length.
@@ -3578,7 +3594,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\"skep/model/v1/cluster_volume.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\"skep/model/v1/cluster_volume.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\x1a%skep/model/v1/volume_generation.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3752,11 +3768,12 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06status\x18\x04 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\x12 \n" +
 	"\texit_code\x18\x05 \x01(\x11H\x00R\bexitCode\x88\x01\x01B\f\n" +
 	"\n" +
-	"_exit_code\"\x9a\x01\n" +
+	"_exit_code\"\xea\x01\n" +
 	"\x0fNodeObservation\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x121\n" +
 	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.NodeStatusR\x06status\x12@\n" +
-	"\vdescription\x18\x03 \x01(\v2\x1e.skep.model.v1.NodeDescriptionR\vdescription\"_\n" +
+	"\vdescription\x18\x03 \x01(\v2\x1e.skep.model.v1.NodeDescriptionR\vdescription\x12N\n" +
+	"\x12volume_generations\x18\x04 \x03(\v2\x1f.skep.model.v1.VolumeGenerationR\x11volumeGenerations\"_\n" +
 	"\bNodeRole\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12'\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x13.skep.model.v1.RoleR\x04role\x12\x16\n" +
@@ -3764,7 +3781,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"NodeNumber\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\rR\x06number\"\xe2\x01\n" +
+	"\x06number\x18\x02 \x01(\rR\x06number\"\xf6\x01\n" +
 	"\x05Event\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x12\n" +
@@ -3772,7 +3789,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12B\n" +
 	"\n" +
 	"attributes\x18\x05 \x03(\v2\".skep.log.v1.Event.AttributesEntryR\n" +
-	"attributes\x1a=\n" +
+	"attributes\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\b\n" +
@@ -3886,70 +3904,71 @@ func file_skep_log_v1_log_proto_rawDescGZIP() []byte {
 var file_skep_log_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_skep_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_skep_log_v1_log_proto_goTypes = []any{
-	(Kind)(0),                  // 0: skep.log.v1.Kind
-	(*Sealed)(nil),             // 1: skep.log.v1.Sealed
-	(*Entry)(nil),              // 2: skep.log.v1.Entry
-	(*Transaction)(nil),        // 3: skep.log.v1.Transaction
-	(*Initiator)(nil),          // 4: skep.log.v1.Initiator
-	(*AuditEvent)(nil),         // 5: skep.log.v1.AuditEvent
-	(*AuditSignature)(nil),     // 6: skep.log.v1.AuditSignature
-	(*Request)(nil),            // 7: skep.log.v1.Request
-	(*Unit)(nil),               // 8: skep.log.v1.Unit
-	(*ServicePlan)(nil),        // 9: skep.log.v1.ServicePlan
-	(*PlacementNode)(nil),      // 10: skep.log.v1.PlacementNode
-	(*SlotPlan)(nil),           // 11: skep.log.v1.SlotPlan
-	(*TaskUpdate)(nil),         // 12: skep.log.v1.TaskUpdate
-	(*TaskCreate)(nil),         // 13: skep.log.v1.TaskCreate
-	(*Expect)(nil),             // 14: skep.log.v1.Expect
-	(*Operation)(nil),          // 15: skep.log.v1.Operation
-	(*RaiseFeatureLevel)(nil),  // 16: skep.log.v1.RaiseFeatureLevel
-	(*HashState)(nil),          // 17: skep.log.v1.HashState
-	(*Delete)(nil),             // 18: skep.log.v1.Delete
-	(*Decide)(nil),             // 19: skep.log.v1.Decide
-	(*Report)(nil),             // 20: skep.log.v1.Report
-	(*Reports)(nil),            // 21: skep.log.v1.Reports
-	(*TaskObservation)(nil),    // 22: skep.log.v1.TaskObservation
-	(*NodeObservation)(nil),    // 23: skep.log.v1.NodeObservation
-	(*NodeRole)(nil),           // 24: skep.log.v1.NodeRole
-	(*NodeNumber)(nil),         // 25: skep.log.v1.NodeNumber
-	(*Event)(nil),              // 26: skep.log.v1.Event
-	(*Record)(nil),             // 27: skep.log.v1.Record
-	(*SnapshotHeader)(nil),     // 28: skep.log.v1.SnapshotHeader
-	(*ReleasedAddress)(nil),    // 29: skep.log.v1.ReleasedAddress
-	(*SnapshotEnd)(nil),        // 30: skep.log.v1.SnapshotEnd
-	(*CompletedRequest)(nil),   // 31: skep.log.v1.CompletedRequest
-	(*Manifest)(nil),           // 32: skep.log.v1.Manifest
-	(*Keyring)(nil),            // 33: skep.log.v1.Keyring
-	(*KeyringEntry)(nil),       // 34: skep.log.v1.KeyringEntry
-	(*WALMetadata)(nil),        // 35: skep.log.v1.WALMetadata
-	(*HighWaterMark)(nil),      // 36: skep.log.v1.HighWaterMark
-	nil,                        // 37: skep.log.v1.Event.AttributesEntry
-	(*AuditObject)(nil),        // 38: skep.log.v1.AuditObject
-	(v1.TaskState)(0),          // 39: skep.model.v1.TaskState
-	(*v1.Attachment)(nil),      // 40: skep.model.v1.Attachment
-	(*v1.Volume)(nil),          // 41: skep.model.v1.Volume
-	(v1.TaskRole)(0),           // 42: skep.model.v1.TaskRole
-	(*v1.SlotMemory)(nil),      // 43: skep.model.v1.SlotMemory
-	(*v1.Cluster)(nil),         // 44: skep.model.v1.Cluster
-	(*v1.Node)(nil),            // 45: skep.model.v1.Node
-	(*v1.Member)(nil),          // 46: skep.model.v1.Member
-	(*v1.Service)(nil),         // 47: skep.model.v1.Service
-	(*v1.Revision)(nil),        // 48: skep.model.v1.Revision
-	(*v1.Task)(nil),            // 49: skep.model.v1.Task
-	(*v1.Claim)(nil),           // 50: skep.model.v1.Claim
-	(*v1.User)(nil),            // 51: skep.model.v1.User
-	(*v1.JoinToken)(nil),       // 52: skep.model.v1.JoinToken
-	(*v1.Network)(nil),         // 53: skep.model.v1.Network
-	(*v1.File)(nil),            // 54: skep.model.v1.File
-	(*v1.NodeFailure)(nil),     // 55: skep.model.v1.NodeFailure
-	(*v1.Team)(nil),            // 56: skep.model.v1.Team
-	(*v1.Issuer)(nil),          // 57: skep.model.v1.Issuer
-	(*LeaseEnded)(nil),         // 58: skep.log.v1.LeaseEnded
-	(*v1.ClusterVolume)(nil),   // 59: skep.model.v1.ClusterVolume
-	(*v1.TaskStatus)(nil),      // 60: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),      // 61: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil), // 62: skep.model.v1.NodeDescription
-	(v1.Role)(0),               // 63: skep.model.v1.Role
+	(Kind)(0),                   // 0: skep.log.v1.Kind
+	(*Sealed)(nil),              // 1: skep.log.v1.Sealed
+	(*Entry)(nil),               // 2: skep.log.v1.Entry
+	(*Transaction)(nil),         // 3: skep.log.v1.Transaction
+	(*Initiator)(nil),           // 4: skep.log.v1.Initiator
+	(*AuditEvent)(nil),          // 5: skep.log.v1.AuditEvent
+	(*AuditSignature)(nil),      // 6: skep.log.v1.AuditSignature
+	(*Request)(nil),             // 7: skep.log.v1.Request
+	(*Unit)(nil),                // 8: skep.log.v1.Unit
+	(*ServicePlan)(nil),         // 9: skep.log.v1.ServicePlan
+	(*PlacementNode)(nil),       // 10: skep.log.v1.PlacementNode
+	(*SlotPlan)(nil),            // 11: skep.log.v1.SlotPlan
+	(*TaskUpdate)(nil),          // 12: skep.log.v1.TaskUpdate
+	(*TaskCreate)(nil),          // 13: skep.log.v1.TaskCreate
+	(*Expect)(nil),              // 14: skep.log.v1.Expect
+	(*Operation)(nil),           // 15: skep.log.v1.Operation
+	(*RaiseFeatureLevel)(nil),   // 16: skep.log.v1.RaiseFeatureLevel
+	(*HashState)(nil),           // 17: skep.log.v1.HashState
+	(*Delete)(nil),              // 18: skep.log.v1.Delete
+	(*Decide)(nil),              // 19: skep.log.v1.Decide
+	(*Report)(nil),              // 20: skep.log.v1.Report
+	(*Reports)(nil),             // 21: skep.log.v1.Reports
+	(*TaskObservation)(nil),     // 22: skep.log.v1.TaskObservation
+	(*NodeObservation)(nil),     // 23: skep.log.v1.NodeObservation
+	(*NodeRole)(nil),            // 24: skep.log.v1.NodeRole
+	(*NodeNumber)(nil),          // 25: skep.log.v1.NodeNumber
+	(*Event)(nil),               // 26: skep.log.v1.Event
+	(*Record)(nil),              // 27: skep.log.v1.Record
+	(*SnapshotHeader)(nil),      // 28: skep.log.v1.SnapshotHeader
+	(*ReleasedAddress)(nil),     // 29: skep.log.v1.ReleasedAddress
+	(*SnapshotEnd)(nil),         // 30: skep.log.v1.SnapshotEnd
+	(*CompletedRequest)(nil),    // 31: skep.log.v1.CompletedRequest
+	(*Manifest)(nil),            // 32: skep.log.v1.Manifest
+	(*Keyring)(nil),             // 33: skep.log.v1.Keyring
+	(*KeyringEntry)(nil),        // 34: skep.log.v1.KeyringEntry
+	(*WALMetadata)(nil),         // 35: skep.log.v1.WALMetadata
+	(*HighWaterMark)(nil),       // 36: skep.log.v1.HighWaterMark
+	nil,                         // 37: skep.log.v1.Event.AttributesEntry
+	(*AuditObject)(nil),         // 38: skep.log.v1.AuditObject
+	(v1.TaskState)(0),           // 39: skep.model.v1.TaskState
+	(*v1.Attachment)(nil),       // 40: skep.model.v1.Attachment
+	(*v1.Volume)(nil),           // 41: skep.model.v1.Volume
+	(v1.TaskRole)(0),            // 42: skep.model.v1.TaskRole
+	(*v1.SlotMemory)(nil),       // 43: skep.model.v1.SlotMemory
+	(*v1.Cluster)(nil),          // 44: skep.model.v1.Cluster
+	(*v1.Node)(nil),             // 45: skep.model.v1.Node
+	(*v1.Member)(nil),           // 46: skep.model.v1.Member
+	(*v1.Service)(nil),          // 47: skep.model.v1.Service
+	(*v1.Revision)(nil),         // 48: skep.model.v1.Revision
+	(*v1.Task)(nil),             // 49: skep.model.v1.Task
+	(*v1.Claim)(nil),            // 50: skep.model.v1.Claim
+	(*v1.User)(nil),             // 51: skep.model.v1.User
+	(*v1.JoinToken)(nil),        // 52: skep.model.v1.JoinToken
+	(*v1.Network)(nil),          // 53: skep.model.v1.Network
+	(*v1.File)(nil),             // 54: skep.model.v1.File
+	(*v1.NodeFailure)(nil),      // 55: skep.model.v1.NodeFailure
+	(*v1.Team)(nil),             // 56: skep.model.v1.Team
+	(*v1.Issuer)(nil),           // 57: skep.model.v1.Issuer
+	(*LeaseEnded)(nil),          // 58: skep.log.v1.LeaseEnded
+	(*v1.ClusterVolume)(nil),    // 59: skep.model.v1.ClusterVolume
+	(*v1.TaskStatus)(nil),       // 60: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),       // 61: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil),  // 62: skep.model.v1.NodeDescription
+	(*v1.VolumeGeneration)(nil), // 63: skep.model.v1.VolumeGeneration
+	(v1.Role)(0),                // 64: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -4010,36 +4029,37 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	60, // 55: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
 	61, // 56: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
 	62, // 57: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	63, // 58: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 59: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 60: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	44, // 61: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	45, // 62: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	46, // 63: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	47, // 64: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	48, // 65: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	49, // 66: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	50, // 67: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 68: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 69: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	51, // 70: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	52, // 71: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	53, // 72: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 73: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	54, // 74: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 75: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	55, // 76: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	56, // 77: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
-	57, // 78: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
-	59, // 79: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
-	40, // 80: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 81: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 82: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	83, // [83:83] is the sub-list for method output_type
-	83, // [83:83] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	63, // 58: skep.log.v1.NodeObservation.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	64, // 59: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 60: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 61: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	44, // 62: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	45, // 63: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	46, // 64: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	47, // 65: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	48, // 66: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	49, // 67: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	50, // 68: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 69: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 70: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	51, // 71: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	52, // 72: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	53, // 73: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 74: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	54, // 75: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	41, // 76: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	55, // 77: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	56, // 78: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
+	57, // 79: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
+	59, // 80: skep.log.v1.Record.cluster_volume:type_name -> skep.model.v1.ClusterVolume
+	40, // 81: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 82: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 83: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	84, // [84:84] is the sub-list for method output_type
+	84, // [84:84] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }

@@ -207,17 +207,17 @@ var File_skep_model_v1_backup_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/backup.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\xb0\x02\n" +
+	"\x1askep/model/v1/backup.proto\x12\rskep.model.v1\"\xa3\x01\n" +
 	"\x0eBackupSchedule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\x03R\x05every\x12\x1e\n" +
 	"\n" +
 	"recipients\x18\x02 \x03(\tR\n" +
-	"recipients\x12M\n" +
+	"recipients\x12\x1e\n" +
 	"\n" +
-	"repository\x18\x03 \x01(\tB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\n" +
-	"repository\x12C\n" +
-	"\x05login\x18\x04 \x01(\tB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\x05login\x12T\n" +
-	"\x0euploads_paused\x18\x05 \x01(\bB-\xa8\xbb\x18\x06\xba\xbb\x18%a bucket for the backups of the swarmR\ruploadsPaused\"\xce\x01\n" +
+	"repository\x18\x03 \x01(\tR\n" +
+	"repository\x12\x14\n" +
+	"\x05login\x18\x04 \x01(\tR\x05login\x12%\n" +
+	"\x0euploads_paused\x18\x05 \x01(\bR\ruploadsPaused\"\xce\x01\n" +
 	"\fBackupStatus\x12!\n" +
 	"\fscheduled_at\x18\x01 \x01(\x03R\vscheduledAt\x12\x19\n" +
 	"\bsaved_at\x18\x02 \x01(\x03R\asavedAt\x12\x19\n" +
@@ -257,7 +257,6 @@ func file_skep_model_v1_backup_proto_init() {
 	if File_skep_model_v1_backup_proto != nil {
 		return
 	}
-	file_skep_model_v1_level_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TaskMove replaces a running task by one on another node. From feature level 2.
+// TaskMove replaces a running task by one on another node.
 type TaskMove struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Task  []byte                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`

@@ -73,7 +73,7 @@ func (VolumeAccess_Scope) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_cluster_volume_proto_rawDescGZIP(), []int{2, 0}
 }
 
-// ClusterVolume is a volume of a storage system, which a CSI driver attaches to the nodes of its tasks. From feature level 5.
+// ClusterVolume is a volume of a storage system, which a CSI driver attaches to the nodes of its tasks.
 type ClusterVolume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Meta  *Meta                  `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`

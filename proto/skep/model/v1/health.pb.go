@@ -384,26 +384,26 @@ var File_skep_model_v1_health_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x93\x03\n" +
+	"\x1askep/model/v1/health.proto\x12\rskep.model.v1\"\xbf\x02\n" +
 	"\vHealthCheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x18\n" +
 	"\atimeout\x18\x03 \x01(\x03R\atimeout\x12\x18\n" +
 	"\aretries\x18\x04 \x01(\rR\aretries\x12!\n" +
 	"\fstart_period\x18\x05 \x01(\x03R\vstartPeriod\x12%\n" +
-	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x12S\n" +
-	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeB!\xa8\xbb\x18\x05\xba\xbb\x18\x19health-http or health-tcpR\x05probe\x12J\n" +
-	"\x06action\x18\b \x01(\x0e2\x1b.skep.model.v1.HealthActionB\x15\xa8\xbb\x18\x06\xba\xbb\x18\rhealth-actionR\x06action\x125\n" +
-	"\tno_helper\x18\t \x01(\bB\x18\xa8\xbb\x18\x06\xba\xbb\x18\x10no-health-helperR\bnoHelper\"m\n" +
+	"\x0estart_interval\x18\x06 \x01(\x03R\rstartInterval\x120\n" +
+	"\x05probe\x18\a \x01(\v2\x1a.skep.model.v1.HealthProbeR\x05probe\x123\n" +
+	"\x06action\x18\b \x01(\x0e2\x1b.skep.model.v1.HealthActionR\x06action\x12\x1b\n" +
+	"\tno_helper\x18\t \x01(\bR\bnoHelper\"m\n" +
 	"\tReadiness\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1c\n" +
 	"\twithdrawn\x18\x02 \x01(\bR\twithdrawn\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x0e\n" +
-	"\x02at\x18\x04 \x01(\x03R\x02at\"\x84\x01\n" +
+	"\x02at\x18\x04 \x01(\x03R\x02at\"e\n" +
 	"\vHealthProbe\x12\x12\n" +
 	"\x04port\x18\x01 \x01(\rR\x04port\x12\x1b\n" +
-	"\thttp_path\x18\x02 \x01(\tR\bhttpPath\x12D\n" +
-	"\x0eallow_loopback\x18\x03 \x01(\bB\x1d\xa8\xbb\x18\x06\xba\xbb\x18\x15health-allow-loopbackR\rallowLoopback*I\n" +
+	"\thttp_path\x18\x02 \x01(\tR\bhttpPath\x12%\n" +
+	"\x0eallow_loopback\x18\x03 \x01(\bR\rallowLoopback*I\n" +
 	"\fHealthAction\x12\x1d\n" +
 	"\x19HEALTH_ACTION_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16HEALTH_ACTION_WITHDRAW\x10\x01*`\n" +
@@ -448,7 +448,6 @@ func file_skep_model_v1_health_proto_init() {
 	if File_skep_model_v1_health_proto != nil {
 		return
 	}
-	file_skep_model_v1_level_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

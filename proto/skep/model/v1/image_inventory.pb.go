@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ImageInventory says which images a node can start without a registry. From feature level 6.
+// ImageInventory says which images a node can start without a registry.
 type ImageInventory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The keys of the images in ascending order, see package internal/imagekey. At most 4096.

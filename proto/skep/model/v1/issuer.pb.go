@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Issuer is an OpenID provider or a CI platform whose ID tokens give logins. From feature level 4.
+// Issuer is an OpenID provider or a CI platform whose ID tokens give logins.
 type Issuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Meta  *Meta                  `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
@@ -383,7 +383,7 @@ var File_skep_model_v1_issuer_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_issuer_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/issuer.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\x1a\x19skep/model/v1/model.proto\"\xd6\x01\n" +
+	"\x1askep/model/v1/issuer.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xd6\x01\n" +
 	"\x06Issuer\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12-\n" +
@@ -407,13 +407,13 @@ const file_skep_model_v1_issuer_proto_rawDesc = "" +
 	"\vFetchedKeys\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xa4\x02\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x89\x02\n" +
 	"\tLoginRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12<\n" +
 	"\x06claims\x18\x02 \x03(\v2$.skep.model.v1.LoginRule.ClaimsEntryR\x06claims\x12+\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12,\n" +
-	"\x06grants\x18\x04 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x123\n" +
-	"\asecrets\x18\x05 \x03(\tB\x19\xa8\xbb\x18\x05\xba\xbb\x18\x11the role supplierR\asecrets\x1a9\n" +
+	"\x06grants\x18\x04 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12\x18\n" +
+	"\asecrets\x18\x05 \x03(\tR\asecrets\x1a9\n" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B:Z8github.com/skep-project/skep/proto/skep/model/v1;modelv1b\x06proto3"
@@ -461,7 +461,6 @@ func file_skep_model_v1_issuer_proto_init() {
 	if File_skep_model_v1_issuer_proto != nil {
 		return
 	}
-	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_model_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

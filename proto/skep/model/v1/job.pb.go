@@ -139,7 +139,7 @@ func (JobRunState) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_job_proto_rawDescGZIP(), []int{1}
 }
 
-// ReplicatedJob runs tasks until a number of them has completed. From feature level 2.
+// ReplicatedJob runs tasks until a number of them has completed.
 type ReplicatedJob struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of tasks that must complete.
@@ -194,7 +194,7 @@ func (x *ReplicatedJob) GetMaxConcurrent() uint64 {
 	return 0
 }
 
-// GlobalJob runs one task to completion on each suitable node. From feature level 2.
+// GlobalJob runs one task to completion on each suitable node.
 type GlobalJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -326,7 +326,7 @@ type JobStatus struct {
 	// The last scheduled time that started no run, and the reason as text.
 	SkippedAt     int64  `protobuf:"varint,3,opt,name=skipped_at,json=skippedAt,proto3" json:"skipped_at,omitempty"`
 	SkippedReason string `protobuf:"bytes,4,opt,name=skipped_reason,json=skippedReason,proto3" json:"skipped_reason,omitempty"`
-	// The newest run that has completed, if runs has no completed one any more. From feature level 5.
+	// The newest run that has completed, if runs has no completed one any more.
 	LastCompleted *JobRun `protobuf:"bytes,5,opt,name=last_completed,json=lastCompleted,proto3" json:"last_completed,omitempty"`
 	// When the job got its cron expression and time zone. Earlier times are not missed runs. 0: before feature level 5.
 	ScheduledSince int64 `protobuf:"varint,6,opt,name=scheduled_since,json=scheduledSince,proto3" json:"scheduled_since,omitempty"`
@@ -424,7 +424,7 @@ type JobRun struct {
 	// The run started more than a minute after its scheduled time.
 	Late bool `protobuf:"varint,8,opt,name=late,proto3" json:"late,omitempty"`
 	// Number of nodes that an ended run of a global job has left out, and the first ten of them with the reason, for
-	// example "dev02 is down". From feature level 4.
+	// example "dev02 is down".
 	LeftOut        uint64   `protobuf:"varint,9,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	LeftOutReasons []string `protobuf:"bytes,10,rep,name=left_out_reasons,json=leftOutReasons,proto3" json:"left_out_reasons,omitempty"`
 	unknownFields  protoimpl.UnknownFields

@@ -76,10 +76,11 @@ var (
 	// optional uint32 level = 50101;
 	E_Level = &file_skep_model_v1_level_proto_extTypes[0]
 	// The field causes no refusal and excludes no node, because the result is still correct if an older version ignores it.
+	// Give a new field with this option a number from 1000 to 1999, or older managers refuse a change that sets it.
 	//
 	// optional bool ignorable = 50102;
 	E_Ignorable = &file_skep_model_v1_level_proto_extTypes[1]
-	// The name of the setting in a refusal, as a singular noun: "a canary" gives "a canary needs feature level 5". Without the
+	// The name of the setting in a refusal, as a singular noun: "a canary" gives "a canary needs feature level 7". Without the
 	// option, the refusal has the path of the field.
 	//
 	// optional string title = 50103;

@@ -630,7 +630,7 @@ const (
 	NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE NodeConditionType = 3
 	// The agent has not applied assignments that its manager sent.
 	NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND NodeConditionType = 4
-	// A write to the disk of the agent or of the runtime does not end. From feature level 5.
+	// A write to the disk of the agent or of the runtime does not end.
 	NodeConditionType_NODE_CONDITION_TYPE_DISK_UNRESPONSIVE NodeConditionType = 5
 )
 
@@ -1039,7 +1039,7 @@ func (FailureAction) EnumDescriptor() ([]byte, []int) {
 }
 
 // UpdateWait states what an update waits for after it has replaced tasks and before it
-// replaces the next ones. Stored from feature level 2.
+// replaces the next ones.
 type UpdateWait int32
 
 const (
@@ -1917,29 +1917,29 @@ type Cluster struct {
 	// set when the cluster is created and never changes.
 	Fips bool `protobuf:"varint,40,opt,name=fips,proto3" json:"fips,omitempty"`
 	// Index and time of the entry that began this history, if it follows another one: after a restore
-	// or a forced new cluster. 0: this is the first history. Apply sets them, from feature level 2.
+	// or a forced new cluster. 0: this is the first history. Apply sets them.
 	HistoryIndex uint64 `protobuf:"varint,32,opt,name=history_index,json=historyIndex,proto3" json:"history_index,omitempty"`
 	HistoryAt    int64  `protobuf:"varint,33,opt,name=history_at,json=historyAt,proto3" json:"history_at,omitempty"`
 	// Longest time, in nanoseconds, for which the containers of exclusive services can run after the last
 	// confirmed heartbeat of their node, if nodes can still have a lease from longer settings. 0: the
-	// settings apply. Apply sets it, from feature level 2.
+	// settings apply. Apply sets it.
 	LongestLease int64 `protobuf:"varint,34,opt,name=longest_lease,json=longestLease,proto3" json:"longest_lease,omitempty"`
 	// Nodes can have a lease, and containers of exclusive services, that the managers do not know: from an
 	// earlier history, or because a node was removed that may be compromised. Until these leases have
-	// ended, the managers create no task of such a service. Apply sets it, from feature level 2.
+	// ended, the managers create no task of such a service. Apply sets it.
 	FormerLeases bool `protobuf:"varint,35,opt,name=former_leases,json=formerLeases,proto3" json:"former_leases,omitempty"`
-	// Results of scheduled backups. Absent: the cluster has never had a schedule. From feature level 3.
+	// Results of scheduled backups. Absent: the cluster has never had a schedule.
 	Backups *BackupStatus `protobuf:"bytes,36,opt,name=backups,proto3" json:"backups,omitempty"`
-	// The job that may write the unlock key to its place. Absent: none. From feature level 4.
+	// The job that may write the unlock key to its place. Absent: none.
 	UnlockKeyReservation *UnlockKeyReservation `protobuf:"bytes,37,opt,name=unlock_key_reservation,json=unlockKeyReservation,proto3" json:"unlock_key_reservation,omitempty"`
-	// Absent: services may get any image. It is not in the spec, which clients replace as a whole. From feature level 4.
+	// Absent: services may get any image. It is not in the spec, which clients replace as a whole.
 	ImageTrust *ImageTrust `protobuf:"bytes,38,opt,name=image_trust,json=imageTrust,proto3" json:"image_trust,omitempty"`
 	// A node accepts from another one only the addresses of the containers that run there. The leader sets it when all agents
 	// have feature level 4, and it is never cleared.
 	ChecksAddresses bool `protobuf:"varint,39,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
-	// Absent: no service has had an identity yet. From feature level 4.
+	// Absent: no service has had an identity yet.
 	ServiceCa *ServiceCA `protobuf:"bytes,41,opt,name=service_ca,json=serviceCa,proto3" json:"service_ca,omitempty"`
-	// At most 16, in ascending order. They are not in the spec, which clients replace as a whole. From feature level 5.
+	// At most 16, in ascending order. They are not in the spec, which clients replace as a whole.
 	FloatingAddresses []*FloatingAddress `protobuf:"bytes,42,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -3110,7 +3110,7 @@ type RootCA struct {
 	// State of the external CAs, as last seen by the leader. Only the leader writes it.
 	ExternalHealth []*ExternalHealth `protobuf:"bytes,21,rep,name=external_health,json=externalHealth,proto3" json:"external_health,omitempty"`
 	// The roots before the last rotations, oldest first. They are not trusted: they lead from the root in a login address to
-	// the current one. From feature level 4.
+	// the current one.
 	Ancestors     []*RootLink `protobuf:"bytes,22,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3458,7 +3458,7 @@ type RootRotation struct {
 	By string `protobuf:"bytes,11,opt,name=by,proto3" json:"by,omitempty"`
 	// Time over which the nodes distribute their renewals, in nanoseconds.
 	Spread int64 `protobuf:"varint,12,opt,name=spread,proto3" json:"spread,omitempty"`
-	// The rotation waits for the end of idle logins. The schedule sets it, and each request clears it. From feature level 5.
+	// The rotation waits for the end of idle logins. The schedule sets it, and each request clears it.
 	WaitsForLogins bool `protobuf:"varint,20,opt,name=waits_for_logins,json=waitsForLogins,proto3" json:"waits_for_logins,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -3741,7 +3741,7 @@ type RootRotationEnd struct {
 	Stragglers []*RootStraggler `protobuf:"bytes,5,rep,name=stragglers,proto3" json:"stragglers,omitempty"`
 	// Number of all nodes and users that had not followed.
 	LeftBehind uint64 `protobuf:"varint,6,opt,name=left_behind,json=leftBehind,proto3" json:"left_behind,omitempty"`
-	// The numbers of RotationView at the end. From feature level 5.
+	// The numbers of RotationView at the end.
 	Nodes         uint64 `protobuf:"varint,7,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	Trusting      uint64 `protobuf:"varint,8,opt,name=trusting,proto3" json:"trusting,omitempty"`
 	Renewed       uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`
@@ -3974,12 +3974,12 @@ type Node struct {
 	// Index of the last entry at which every lease of the node had ended. The containers of exclusive
 	// services whose tasks were created at this index or before have ended, or never start. Apply sets it.
 	LeaseEnded uint64 `protobuf:"varint,31,opt,name=lease_ended,json=leaseEnded,proto3" json:"lease_ended,omitempty"`
-	// The gone_after of the join token that created the node. From feature level 3.
+	// The gone_after of the join token that created the node.
 	GoneAfter int64 `protobuf:"varint,32,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	// Log time until which a running task that must leave the node, because of a drain or a constraint, waits for its
-	// successor. The largest value means for ever. From feature level 4.
+	// successor. The largest value means for ever.
 	LeaveBy int64 `protobuf:"varint,33,opt,name=leave_by,json=leaveBy,proto3" json:"leave_by,omitempty"`
-	// The tasks that must leave the node stop even if that takes their services below ServiceSpec.min_available. From feature level 6.
+	// The tasks that must leave the node stop even if that takes their services below ServiceSpec.min_available.
 	LeaveForced   bool `protobuf:"varint,34,opt,name=leave_forced,json=leaveForced,proto3" json:"leave_forced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4266,7 +4266,7 @@ type NodeSpec struct {
 	// The role that the operator wants. The leader then changes Node.role.
 	Role         Role         `protobuf:"varint,3,opt,name=role,proto3,enum=skep.model.v1.Role" json:"role,omitempty"`
 	Availability Availability `protobuf:"varint,4,opt,name=availability,proto3,enum=skep.model.v1.Availability" json:"availability,omitempty"`
-	// The node is to be the witness. Its role is then WORKER. From feature level 2.
+	// The node is to be the witness. Its role is then WORKER.
 	Witness       bool `protobuf:"varint,5,opt,name=witness,proto3" json:"witness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4378,44 +4378,48 @@ type NodeDescription struct {
 	// address or the operator has chosen another one. Empty: it has none, or address is one.
 	DataAddress string `protobuf:"bytes,24,opt,name=data_address,json=dataAddress,proto3" json:"data_address,omitempty"`
 	// History of the cluster whose assignments the node has applied. In a new history, the node then has
-	// disconnected the containers of other tasks from their networks. Empty: it has applied none, or the agent is older.
+	// disconnected the containers of other tasks from their networks. Empty: it has applied none.
 	History []byte `protobuf:"bytes,25,opt,name=history,proto3" json:"history,omitempty"`
 	// The operator has chosen data_address, so other hosts use no other one.
 	DataAddressChosen bool `protobuf:"varint,26,opt,name=data_address_chosen,json=dataAddressChosen,proto3" json:"data_address_chosen,omitempty"`
 	// Reason why the node has failed to become a manager, as text. It keeps trying. Empty: it has
-	// not failed. Written from feature level 4.
+	// not failed.
 	PromotionFault string `protobuf:"bytes,27,opt,name=promotion_fault,json=promotionFault,proto3" json:"promotion_fault,omitempty"`
 	// IP addresses of the host, except loopback and link-local ones. At most 64. The containers of teams do not
-	// reach them. Written from feature level 4.
+	// reach them.
 	Addresses []string `protobuf:"bytes,28,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// Reason why the host cannot run containers with user namespaces, as text. Empty: it can. Written from feature level 4.
+	// Reason why the host cannot run containers with user namespaces, as text. Empty: it can.
 	UsernsFault string `protobuf:"bytes,29,opt,name=userns_fault,json=usernsFault,proto3" json:"userns_fault,omitempty"`
-	// The sockets at which the daemon serves Docker's API. At most 64. Written from feature level 4.
+	// The sockets at which the daemon serves Docker's API. At most 64.
 	DockerSockets []*DockerSocket `protobuf:"bytes,30,rep,name=docker_sockets,json=dockerSockets,proto3" json:"docker_sockets,omitempty"`
-	// The host has SELinux, which does not confine the containers. Written from feature level 4.
+	// The host has SELinux, which does not confine the containers.
 	Selinux bool `protobuf:"varint,31,opt,name=selinux,proto3" json:"selinux,omitempty"`
 	// Ports in mode host that a process of the host has kept although a team publishes them, for example "8080" or "53/udp".
-	// The containers of teams do not reach them. At most 1000. Written from feature level 5.
+	// The containers of teams do not reach them. At most 1000.
 	KeptPorts []string `protobuf:"bytes,32,rep,name=kept_ports,json=keptPorts,proto3" json:"kept_ports,omitempty"`
 	// Subnets of the host's links on which it can announce a floating address, for example "192.0.2.0/24". At most 64.
-	// Written from feature level 5.
 	Subnets []string `protobuf:"bytes,33,rep,name=subnets,proto3" json:"subnets,omitempty"`
-	// The floating addresses that the node holds. At most 16. Written from feature level 5.
+	// The floating addresses that the node holds. At most 16.
 	FloatingAddresses []string `protobuf:"bytes,34,rep,name=floating_addresses,json=floatingAddresses,proto3" json:"floating_addresses,omitempty"`
-	// The node plugins of CSI drivers, ordered by driver. At most 16. Written from feature level 5.
+	// The node plugins of CSI drivers, ordered by driver. At most 16.
 	CsiNodes []*CSINode `protobuf:"bytes,35,rep,name=csi_nodes,json=csiNodes,proto3" json:"csi_nodes,omitempty"`
-	// The cluster volumes that are assigned to the node or mounted there, ordered by id. At most 256. Written from feature level 5.
+	// The cluster volumes that are assigned to the node or mounted there, ordered by id. At most 256.
 	ClusterVolumes []*ClusterVolumeReport `protobuf:"bytes,36,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
-	// The checks of "ctl host check" that the host does not pass. At most 32. Written from feature level 6.
+	// The checks of "ctl host check" that the host does not pass. At most 32.
 	HostProblems []*HostProblem `protobuf:"bytes,37,rep,name=host_problems,json=hostProblems,proto3" json:"host_problems,omitempty"`
-	// Name of the host's firewall if it denies incoming connections by default, for example "ufw". Written from feature level 6.
+	// Name of the host's firewall if it denies incoming connections by default, for example "ufw".
 	InputFirewall string `protobuf:"bytes,38,opt,name=input_firewall,json=inputFirewall,proto3" json:"input_firewall,omitempty"`
-	// Absent: the agent is older, or has never listed its images. The control API does not return it. Written from feature level 6.
+	// Absent: the agent has never listed its images. The control API does not return it.
 	Images *ImageInventory `protobuf:"bytes,39,opt,name=images,proto3" json:"images,omitempty"`
-	// Absent: the daemon has no command that saves the unlock key, and no fault of its unlock command. Written from feature level 6.
+	// Absent: the daemon has no command that saves the unlock key, and no fault of its unlock command.
 	UnlockKeySave *UnlockKeySave `protobuf:"bytes,41,opt,name=unlock_key_save,json=unlockKeySave,proto3" json:"unlock_key_save,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The counters of the pinned volumes, ordered by name. The managers store them in the volumes, and not with the description.
+	VolumeGenerations []*VolumeGeneration `protobuf:"bytes,45,rep,name=volume_generations,json=volumeGenerations,proto3" json:"volume_generations,omitempty"`
+	// The named volumes without a pin that a task has used or that have driver options: the option type, by name. At most 1000,
+	// the oldest ones. The control API does not return them. Written from feature level 7.
+	UnpinnedVolumes map[string]string `protobuf:"bytes,42,rep,name=unpinned_volumes,json=unpinnedVolumes,proto3" json:"unpinned_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4689,6 +4693,20 @@ func (x *NodeDescription) GetImages() *ImageInventory {
 func (x *NodeDescription) GetUnlockKeySave() *UnlockKeySave {
 	if x != nil {
 		return x.UnlockKeySave
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetVolumeGenerations() []*VolumeGeneration {
+	if x != nil {
+		return x.VolumeGenerations
+	}
+	return nil
+}
+
+func (x *NodeDescription) GetUnpinnedVolumes() map[string]string {
+	if x != nil {
+		return x.UnpinnedVolumes
 	}
 	return nil
 }
@@ -4970,20 +4988,24 @@ type NodeStatus struct {
 	TwinBoot    []byte `protobuf:"bytes,12,opt,name=twin_boot,json=twinBoot,proto3" json:"twin_boot,omitempty"`
 	TwinAddress string `protobuf:"bytes,13,opt,name=twin_address,json=twinAddress,proto3" json:"twin_address,omitempty"`
 	// Conditions that keep new tasks from the node, ordered by type. Empty: the node has no
-	// condition. Written from feature level 2.
+	// condition.
 	Conditions []*NodeCondition `protobuf:"bytes,14,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// The last wireguard_next_key of the node that all nodes had. From then on, the node uses
-	// it. Written from feature level 2.
+	// it.
 	WireguardSharedKey []byte `protobuf:"bytes,20,opt,name=wireguard_shared_key,json=wireguardSharedKey,proto3" json:"wireguard_shared_key,omitempty"`
 	// Time, in nanoseconds after the node announced a restart of its daemon, for which the containers of
-	// exclusive services can run. 0: only the leases from heartbeats count. Written from feature level 2.
+	// exclusive services can run. 0: only the leases from heartbeats count.
 	RestartLease int64 `protobuf:"varint,21,opt,name=restart_lease,json=restartLease,proto3" json:"restart_lease,omitempty"`
-	// Ordered by task id. Written from feature level 5.
+	// Ordered by task id.
 	UnresponsiveTasks []*UnresponsiveTask `protobuf:"bytes,22,rep,name=unresponsive_tasks,json=unresponsiveTasks,proto3" json:"unresponsive_tasks,omitempty"`
-	// Absent: no fault of the node's data path is known. Written from feature level 6.
+	// Absent: no fault of the node's data path is known.
 	DataPathFault *DataPathFault `protobuf:"bytes,23,opt,name=data_path_fault,json=dataPathFault,proto3" json:"data_path_fault,omitempty"`
-	// Absent: the node can write the logs of its containers. Written from feature level 6.
-	LogDiskFault  *LogDiskFault `protobuf:"bytes,24,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	// Absent: the node can write the logs of its containers.
+	LogDiskFault *LogDiskFault `protobuf:"bytes,24,opt,name=log_disk_fault,json=logDiskFault,proto3" json:"log_disk_fault,omitempty"`
+	// Ordered by task id. At most 100. Written from feature level 7.
+	MisplacedData []*MisplacedData `protobuf:"bytes,25,rep,name=misplaced_data,json=misplacedData,proto3" json:"misplaced_data,omitempty"`
+	// The last deletion of an anonymous volume for which the log has an event. Written from feature level 7.
+	LastDeletion  *DeletionMark `protobuf:"bytes,26,opt,name=last_deletion,json=lastDeletion,proto3" json:"last_deletion,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5147,6 +5169,20 @@ func (x *NodeStatus) GetDataPathFault() *DataPathFault {
 func (x *NodeStatus) GetLogDiskFault() *LogDiskFault {
 	if x != nil {
 		return x.LogDiskFault
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetMisplacedData() []*MisplacedData {
+	if x != nil {
+		return x.MisplacedData
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetLastDeletion() *DeletionMark {
+	if x != nil {
+		return x.LastDeletion
 	}
 	return nil
 }
@@ -5777,10 +5813,10 @@ type File struct {
 	// Id of the version that has the name. Only set until a rotation moves the name to this one.
 	Replaces []byte `protobuf:"bytes,10,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// A deployment has stored this version, or has found its own data in it. A version after the first one without this
-	// mark comes from a rotation since the last deployment. Since feature level 6.
+	// mark comes from a rotation since the last deployment.
 	Deployed bool `protobuf:"varint,11,opt,name=deployed,proto3" json:"deployed,omitempty"`
 	// Only for a config: id of the last version up to this one that a deployment has stored. Empty: that is the first
-	// version. Versions with the same value belong to the same release of a service. Since feature level 6.
+	// version. Versions with the same value belong to the same release of a service.
 	Release       []byte `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6346,25 +6382,28 @@ type Service struct {
 	ReleasedVolumes map[string]uint64 `protobuf:"bytes,34,rep,name=released_volumes,json=releasedVolumes,proto3" json:"released_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// How the last client of Docker's API wrote the settings that the managers store in another form, such as "nginx"
 	// for "docker.io/library/nginx:latest". At most 16 KiB of JSON, which only the server of that API reads. It has no
-	// effect on tasks. Stored from feature level 3 on.
+	// effect on tasks.
 	DockerSpelling []byte `protobuf:"bytes,40,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
 	// Only for a job: since the versions after this one, only the reconcile loop has written the service, to record its
-	// runs. An update may be based on any of them. 0: only on the current version. Stored from feature level 3 on.
+	// runs. An update may be based on any of them. 0: only on the current version.
 	EditedAfter uint64 `protobuf:"varint,41,opt,name=edited_after,json=editedAfter,proto3" json:"edited_after,omitempty"`
-	// What managers have seen in registries of the images that the service uses. Stored from feature level 4 on.
+	// What managers have seen in registries of the images that the service uses.
 	ImageProofs []*ImageProof `protobuf:"bytes,42,rep,name=image_proofs,json=imageProofs,proto3" json:"image_proofs,omitempty"`
-	// Set when the service loses its team. It has no effect while a team owns the service. Stored from feature level 5 on.
+	// Set when the service loses its team. It has no effect while a team owns the service.
 	WithheldNames *WithheldNames `protobuf:"bytes,43,opt,name=withheld_names,json=withheldNames,proto3" json:"withheld_names,omitempty"`
 	// While target differs from current, only this number of slots may leave the current revision, and the update does not
-	// complete. 0: no limit. From feature level 5.
+	// complete. 0: no limit.
 	Canaries uint64 `protobuf:"varint,44,opt,name=canaries,proto3" json:"canaries,omitempty"`
-	// Set for a job that RunService has created. It never changes. From feature level 5.
+	// Set for a job that RunService has created. It never changes.
 	OneOff *OneOff `protobuf:"bytes,45,opt,name=one_off,json=oneOff,proto3" json:"one_off,omitempty"`
 	// The revision to which a rollback led before secrets or configs were rotated. The leader keeps this revision, but not the
-	// versions of the secrets and configs that it refers to. 0: there is none, or previous is that revision. During a rollback to it, it equals target. From feature level 6.
+	// versions of the secrets and configs that it refers to. 0: there is none, or previous is that revision. During a rollback to it, it equals target.
 	PreviousRelease uint64 `protobuf:"varint,46,opt,name=previous_release,json=previousRelease,proto3" json:"previous_release,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What the managers have decided for the volumes whose mounts have no options, by the source of the mount. True: the mount pins
+	// its volume, as with the option pin. False: it does not. A source without an entry awaits the decision. From feature level 7.
+	DefaultPins   map[string]bool `protobuf:"bytes,47,rep,name=default_pins,json=defaultPins,proto3" json:"default_pins,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -6558,6 +6597,13 @@ func (x *Service) GetPreviousRelease() uint64 {
 	return 0
 }
 
+func (x *Service) GetDefaultPins() map[string]bool {
+	if x != nil {
+		return x.DefaultPins
+	}
+	return nil
+}
+
 // WithheldNames are the names of a service that its former team was not allowed to publish. They stay out of certificates, and
 // resolve only in the networks that the team owned.
 type WithheldNames struct {
@@ -6730,7 +6776,7 @@ type ServiceSpec struct {
 	// changes.
 	Exclusive bool `protobuf:"varint,30,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// Planned work does not stop an available task if fewer than this number would be left. Only for a replicated service.
-	// In an update, absent keeps the stored number, because older clients do not know the field, and 0 removes the number.
+	// In an update, absent keeps the stored number, and 0 removes the number.
 	MinAvailable  *uint64 `protobuf:"varint,31,opt,name=min_available,json=minAvailable,proto3,oneof" json:"min_available,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7078,7 +7124,7 @@ type UpdateConfig struct {
 	MaxFailureRatio float64     `protobuf:"fixed64,5,opt,name=max_failure_ratio,json=maxFailureRatio,proto3" json:"max_failure_ratio,omitempty"`
 	Order           UpdateOrder `protobuf:"varint,6,opt,name=order,proto3,enum=skep.model.v1.UpdateOrder" json:"order,omitempty"`
 	Wait            UpdateWait  `protobuf:"varint,7,opt,name=wait,proto3,enum=skep.model.v1.UpdateWait" json:"wait,omitempty"`
-	// Under stop-first, a task stops before its successor has a node and an image. From feature level 4.
+	// Under stop-first, a task stops before its successor has a node and an image.
 	NoPrepare     bool `protobuf:"varint,8,opt,name=no_prepare,json=noPrepare,proto3" json:"no_prepare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7184,7 +7230,7 @@ type RestartPolicy struct {
 	// slot.
 	Window int64 `protobuf:"varint,4,opt,name=window,proto3" json:"window,omitempty"`
 	// The delay doubles with each restart up to this time, in nanoseconds, until a task has run for five minutes. 0: the
-	// delay is constant. From feature level 4.
+	// delay is constant.
 	MaxDelay      int64 `protobuf:"varint,5,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7261,11 +7307,11 @@ type UpdateStatus struct {
 	StartedAt   int64                  `protobuf:"varint,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
 	CompletedAt int64                  `protobuf:"varint,3,opt,name=completed_at,json=completedAt,proto3" json:"completed_at,omitempty"`
 	Message     string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
-	// Time at which a task of the target revision had first run for the monitoring time. From feature level 4.
+	// Time at which a task of the target revision had first run for the monitoring time.
 	ProvenAt int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
-	// Time since which the canaries have passed their monitoring, or 0. It stays while their promotion to all slots runs. From feature level 5.
+	// Time since which the canaries have passed their monitoring, or 0. It stays while their promotion to all slots runs.
 	WaitsSince int64 `protobuf:"varint,6,opt,name=waits_since,json=waitsSince,proto3" json:"waits_since,omitempty"`
-	// Why ServiceSpec.min_available keeps the update from stopping the next task. Empty: it does not. From feature level 6.
+	// Why ServiceSpec.min_available keeps the update from stopping the next task. Empty: it does not.
 	Blocked       string `protobuf:"bytes,7,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7361,7 +7407,6 @@ type Revision struct {
 	// would ignore a part of the template. 0: every agent can run it.
 	FeatureLevel uint32 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// When this revision was created, the port of its HTTP or TCP check answered at the address of the service's containers.
-	// From feature level 6.
 	PortWasReachable bool `protobuf:"varint,6,opt,name=port_was_reachable,json=portWasReachable,proto3" json:"port_was_reachable,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -7729,7 +7774,7 @@ type Placement struct {
 	// Node labels over whose values the tasks are spread evenly, for example
 	// "node.labels.zone".
 	Spread []string `protobuf:"bytes,3,rep,name=spread,proto3" json:"spread,omitempty"`
-	// Platforms that the image has, as "OS/ARCHITECTURE", for example "linux/arm64". Empty: any node. From feature level 4.
+	// Platforms that the image has, as "OS/ARCHITECTURE", for example "linux/arm64". Empty: any node.
 	Platforms     []string `protobuf:"bytes,4,rep,name=platforms,proto3" json:"platforms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7830,10 +7875,10 @@ type ContainerSpec struct {
 	// Devices of the node. Only a node that offers all of them runs the container.
 	Devices []*Device `protobuf:"bytes,40,rep,name=devices,proto3" json:"devices,omitempty"`
 	// Programs gain no privileges from setuid, setgid or file capabilities. With TaskTemplate.defaults
-	// below 2 they never do. Managers store it from feature level 3.
+	// below 2 they never do.
 	NoNewPrivileges bool `protobuf:"varint,41,opt,name=no_new_privileges,json=noNewPrivileges,proto3" json:"no_new_privileges,omitempty"`
 	// The users of the container. In a request without a value, a service keeps its own, and a new one gets the default.
-	// Managers store only USERNS_PRIVATE, so that older agents can run the other services.
+	// Managers store only USERNS_PRIVATE.
 	Userns Userns `protobuf:"varint,42,opt,name=userns,proto3,enum=skep.model.v1.Userns" json:"userns,omitempty"`
 	// Name of the CSI driver whose node plugin the container runs. The container gets all rights on its host.
 	CsiNode string `protobuf:"bytes,43,opt,name=csi_node,json=csiNode,proto3" json:"csi_node,omitempty"`
@@ -8208,7 +8253,7 @@ type Mount struct {
 	TmpfsMode uint32 `protobuf:"varint,7,opt,name=tmpfs_mode,json=tmpfsMode,proto3" json:"tmpfs_mode,omitempty"`
 	// Only for bind mounts: create the source directory if it does not exist.
 	CreateSource bool `protobuf:"varint,8,opt,name=create_source,json=createSource,proto3" json:"create_source,omitempty"`
-	// Only for volumes, from feature level 2: do not copy the content that the image has at the
+	// Only for volumes: do not copy the content that the image has at the
 	// target into an empty volume.
 	VolumeNocopy bool `protobuf:"varint,9,opt,name=volume_nocopy,json=volumeNocopy,proto3" json:"volume_nocopy,omitempty"`
 	// Only for volumes: path of an existing directory or file in the volume. Empty: the whole volume.
@@ -8218,19 +8263,20 @@ type Mount struct {
 	// Only for volumes: "local" or empty.
 	VolumeDriver string `protobuf:"bytes,12,opt,name=volume_driver,json=volumeDriver,proto3" json:"volume_driver,omitempty"`
 	// Only for volumes: options of Docker's local driver (type, device, o), and pin: "true" binds the
-	// volume to the node of its first task, see Volume.
+	// volume to the node of its first task, see Volume, and "false" marks a cache. From feature level 7, sharing: "all" lets
+	// several tasks of one program write the volume.
 	VolumeOptions map[string]string `protobuf:"bytes,13,rep,name=volume_options,json=volumeOptions,proto3" json:"volume_options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Only for bind mounts, from feature level 2.
+	// Only for bind mounts.
 	BindRecursion BindRecursion `protobuf:"varint,14,opt,name=bind_recursion,json=bindRecursion,proto3,enum=skep.model.v1.BindRecursion" json:"bind_recursion,omitempty"`
-	// Only for volumes, from feature level 3: the agent rejects the task if the volume has data with
+	// Only for volumes: the agent rejects the task if the volume has data with
 	// other options. The managers set it when a change of the service sets the options. Clients
 	// cannot read or set it.
 	CheckOptions bool `protobuf:"varint,15,opt,name=check_options,json=checkOptions,proto3" json:"check_options,omitempty"`
-	// Only for volumes, from feature level 3: if the source is a pinned volume, the tasks wait for its
+	// Only for volumes: if the source is a pinned volume, the tasks wait for its
 	// node even if the placement of the service does not fit it. The managers set it when a service
 	// gets the mount. Clients cannot read or set it, and agents do not need it.
 	WaitForPin bool `protobuf:"varint,16,opt,name=wait_for_pin,json=waitForPin,proto3" json:"wait_for_pin,omitempty"`
-	// Only for the pinned volumes of a replicated job, from feature level 5: the container gets a read-only snapshot.
+	// Only for the pinned volumes of a replicated job: the container gets a read-only snapshot.
 	VolumeSnapshot *VolumeSnapshot `protobuf:"bytes,17,opt,name=volume_snapshot,json=volumeSnapshot,proto3" json:"volume_snapshot,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -8483,17 +8529,17 @@ type Task struct {
 	Volumes [][]byte `protobuf:"bytes,14,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Number of the job's run to which the task belongs. 0: the service is no job.
 	Run uint64 `protobuf:"varint,30,opt,name=run,proto3" json:"run,omitempty"`
-	// From feature level 4. Only the reconcile loop writes role and memory, and memory never changes.
+	// Only the reconcile loop writes role and memory, and memory never changes.
 	Role   TaskRole    `protobuf:"varint,31,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
 	Memory *SlotMemory `protobuf:"bytes,32,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Time at which the state RUNNING was committed. 0: it never was. Apply sets it, from feature level 4.
+	// Time at which the state RUNNING was committed. 0: it never was. Apply sets it.
 	RanAt int64 `protobuf:"varint,33,opt,name=ran_at,json=ranAt,proto3" json:"ran_at,omitempty"`
-	// The task has ended because its host rebooted. Apply sets it, from feature level 4.
+	// The task has ended because its host rebooted. Apply sets it.
 	HostLost bool `protobuf:"varint,34,opt,name=host_lost,json=hostLost,proto3" json:"host_lost,omitempty"`
 	// Planned work has stopped this task, or one before it in its slot, and no task has served there since. Plans set it, and
-	// apply clears it when the task serves. From feature level 4.
+	// apply clears it when the task serves.
 	Interrupted bool `protobuf:"varint,35,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
-	// Ids of the cluster volumes of the task. They are written with node and never change. From feature level 5.
+	// Ids of the cluster volumes of the task. They are written with node and never change.
 	ClusterVolumes [][]byte `protobuf:"bytes,36,rep,name=cluster_volumes,json=clusterVolumes,proto3" json:"cluster_volumes,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -8688,12 +8734,12 @@ type TaskStatus struct {
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// Exit code of the container. Absent: the container has not exited.
 	ExitCode *int32 `protobuf:"varint,6,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
-	// The task was rejected because the registry of its image did not answer. From feature level 5.
+	// The task was rejected because the registry of its image did not answer.
 	RegistryUnreachable bool `protobuf:"varint,8,opt,name=registry_unreachable,json=registryUnreachable,proto3" json:"registry_unreachable,omitempty"`
 	// Where the container has answered its HTTP or TCP check. It can increase while the state stays RUNNING, and the managers
-	// keep it after the task has ended. From feature level 6.
+	// keep it after the task has ended.
 	ProbeAnswer ProbeAnswer `protobuf:"varint,9,opt,name=probe_answer,json=probeAnswer,proto3,enum=skep.model.v1.ProbeAnswer" json:"probe_answer,omitempty"`
-	// It can change while the state stays RUNNING. Absent: the task was never withdrawn. From feature level 6.
+	// It can change while the state stays RUNNING. Absent: the task was never withdrawn.
 	Readiness     *Readiness `protobuf:"bytes,10,opt,name=readiness,proto3" json:"readiness,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8802,11 +8848,11 @@ type User struct {
 	Previous *Certificate `protobuf:"bytes,7,opt,name=previous,proto3" json:"previous,omitempty"`
 	// The caller that created the user, for example "user:alice".
 	CreatedBy string `protobuf:"bytes,8,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
-	// Roles in teams, by the name of the team. They never change. From feature level 4.
+	// Roles in teams, by the name of the team. They never change.
 	Grants []*Grant `protobuf:"bytes,20,rep,name=grants,proto3" json:"grants,omitempty"`
-	// Absent: an admin has created the user. It never changes. From feature level 4.
+	// Absent: an admin has created the user. It never changes.
 	Login *Login `protobuf:"bytes,21,opt,name=login,proto3" json:"login,omitempty"`
-	// Names of the secrets that a supplier may rotate, sorted. They never change. From feature level 5.
+	// Names of the secrets that a supplier may rotate, sorted. They never change.
 	Secrets       []string `protobuf:"bytes,22,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9104,7 +9150,7 @@ type JoinToken struct {
 	// The caller that revoked the token, or the reason why it ended, as text.
 	EndReason string `protobuf:"bytes,18,opt,name=end_reason,json=endReason,proto3" json:"end_reason,omitempty"`
 	// The leader removes a worker that joined with the token when it has been down for this time, in
-	// nanoseconds. 0: never. From feature level 3.
+	// nanoseconds. 0: never.
 	GoneAfter     int64 `protobuf:"varint,30,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9381,7 +9427,7 @@ type DataPathFault_Peer struct {
 
 func (x *DataPathFault_Peer) Reset() {
 	*x = DataPathFault_Peer{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[73]
+	mi := &file_skep_model_v1_model_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9393,7 +9439,7 @@ func (x *DataPathFault_Peer) String() string {
 func (*DataPathFault_Peer) ProtoMessage() {}
 
 func (x *DataPathFault_Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[73]
+	mi := &file_skep_model_v1_model_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9427,7 +9473,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a#skep/model/v1/image_inventory.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a$skep/model/v1/anonymous_volume.proto\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x17skep/model/v1/csi.proto\x1a\x1askep/model/v1/device.proto\x1a\x1cskep/model/v1/floating.proto\x1a\x1askep/model/v1/health.proto\x1a#skep/model/v1/image_inventory.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a%skep/model/v1/volume_generation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -9517,7 +9563,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\x9e\r\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xa2\n" +
+	"\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -9534,20 +9581,20 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x14dead_manager_removal\x18\v \x01(\x03R\x12deadManagerRemoval\x12%\n" +
 	"\x0etoken_rotation\x18\f \x01(\x03R\rtokenRotation\x12,\n" +
 	"\x12no_standing_tokens\x18\r \x01(\bR\x10noStandingTokens\x12\x1a\n" +
-	"\bautolock\x18\x0e \x01(\bR\bautolock\x12Z\n" +
-	"\bnetworks\x18\x0f \x01(\v2\x1e.skep.model.v1.NetworkSettingsB\x1e\xa8\xbb\x18\x02\xba\xbb\x18\x16a setting for networksR\bnetworks\x12F\n" +
+	"\bautolock\x18\x0e \x01(\bR\bautolock\x12:\n" +
+	"\bnetworks\x18\x0f \x01(\v2\x1e.skep.model.v1.NetworkSettingsR\bnetworks\x12F\n" +
 	"\x0fexpired_renewal\x18\x14 \x01(\x0e2\x1d.skep.model.v1.ExpiredRenewalR\x0eexpiredRenewal\x12#\n" +
-	"\rexpired_grace\x18\x15 \x01(\x03R\fexpiredGrace\x12K\n" +
-	"\x0fexclusive_grace\x18\x1e \x01(\x03B\"\xa8\xbb\x18\x02\xba\xbb\x18\x1athe exclusive grace periodR\x0eexclusiveGrace\x12G\n" +
-	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeB\x11\xa8\xbb\x18\x02\xba\xbb\x18\ta witnessR\awitness\x12>\n" +
-	"\fauto_balance\x18  \x01(\bB\x1b\xa8\xbb\x18\x02\xba\xbb\x18\x13automatic balancingR\vautoBalance\x12U\n" +
-	"\x12container_defaults\x18! \x01(\rB&\xa8\xbb\x18\x03\xba\xbb\x18\x1ea choice of container defaultsR\x11containerDefaults\x12U\n" +
-	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleB\x1e\xa8\xbb\x18\x03\xba\xbb\x18\x16a schedule for backupsR\x06backup\x12D\n" +
-	"\x0edrain_deadline\x18# \x01(\x03B\x1d\xa8\xbb\x18\x04\xba\xbb\x18\x15a deadline for drainsR\rdrainDeadline\x12J\n" +
-	"\rroot_rotation\x18$ \x01(\x03B%\xa8\xbb\x18\x04\xba\xbb\x18\x1da schedule for root rotationsR\frootRotation\x12^\n" +
-	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsB \xa8\xbb\x18\x04\xba\xbb\x18\x18a default user namespaceR\rdefaultUserns\x12{\n" +
-	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsB2\xa8\xbb\x18\x04\xba\xbb\x18*a setting for the certificates of servicesR\fserviceCerts\x12J\n" +
-	"\fspare_images\x18' \x01(\bB\"\xa8\xbb\x18\x06\xba\xbb\x18\x1aa setting for spare imagesH\x00R\vspareImages\x88\x01\x01\x1a9\n" +
+	"\rexpired_grace\x18\x15 \x01(\x03R\fexpiredGrace\x12'\n" +
+	"\x0fexclusive_grace\x18\x1e \x01(\x03R\x0eexclusiveGrace\x124\n" +
+	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeR\awitness\x12!\n" +
+	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
+	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
+	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
+	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x12#\n" +
+	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x12<\n" +
+	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsR\rdefaultUserns\x12G\n" +
+	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsR\fserviceCerts\x12&\n" +
+	"\fspare_images\x18' \x01(\bH\x00R\vspareImages\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -9690,7 +9737,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa4\x0e\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -9728,13 +9775,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rhost_problems\x18% \x03(\v2\x1a.skep.model.v1.HostProblemR\fhostProblems\x12%\n" +
 	"\x0einput_firewall\x18& \x01(\tR\rinputFirewall\x125\n" +
 	"\x06images\x18' \x01(\v2\x1d.skep.model.v1.ImageInventoryR\x06images\x12D\n" +
-	"\x0funlock_key_save\x18) \x01(\v2\x1c.skep.model.v1.UnlockKeySaveR\runlockKeySave\x1a?\n" +
+	"\x0funlock_key_save\x18) \x01(\v2\x1c.skep.model.v1.UnlockKeySaveR\runlockKeySave\x12N\n" +
+	"\x12volume_generations\x18- \x03(\v2\x1f.skep.model.v1.VolumeGenerationR\x11volumeGenerations\x12^\n" +
+	"\x10unpinned_volumes\x18* \x03(\v23.skep.model.v1.NodeDescription.UnpinnedVolumesEntryR\x0funpinnedVolumes\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"=\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
+	"\x14UnpinnedVolumesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"=\n" +
 	"\rUnlockKeySave\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\"o\n" +
@@ -9745,16 +9797,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\acommand\x18\x04 \x01(\tR\acommand\"O\n" +
 	"\fDockerSocket\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12+\n" +
-	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xd4\x01\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xce\x01\n" +
 	"\tResources\x12\x1b\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03R\bnanoCpus\x12!\n" +
-	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12E\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12?\n" +
 	"\ageneric\x18\n" +
-	" \x03(\v2%.skep.model.v1.Resources.GenericEntryB\x04\xa8\xbb\x18\x02R\ageneric\x1a:\n" +
+	" \x03(\v2%.skep.model.v1.Resources.GenericEntryR\ageneric\x1a:\n" +
 	"\fGenericEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\x03\x10\n" +
-	"\"\xa4\x06\n" +
+	"\"\xab\a\n" +
 	"\n" +
 	"NodeStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.NodeStateR\x05state\x12\x18\n" +
@@ -9781,7 +9833,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rrestart_lease\x18\x15 \x01(\x03R\frestartLease\x12N\n" +
 	"\x12unresponsive_tasks\x18\x16 \x03(\v2\x1f.skep.model.v1.UnresponsiveTaskR\x11unresponsiveTasks\x12D\n" +
 	"\x0fdata_path_fault\x18\x17 \x01(\v2\x1c.skep.model.v1.DataPathFaultR\rdataPathFault\x12A\n" +
-	"\x0elog_disk_fault\x18\x18 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\"\xed\x01\n" +
+	"\x0elog_disk_fault\x18\x18 \x01(\v2\x1b.skep.model.v1.LogDiskFaultR\flogDiskFault\x12C\n" +
+	"\x0emisplaced_data\x18\x19 \x03(\v2\x1c.skep.model.v1.MisplacedDataR\rmisplacedData\x12@\n" +
+	"\rlast_deletion\x18\x1a \x01(\v2\x1b.skep.model.v1.DeletionMarkR\flastDeletion\"\xed\x01\n" +
 	"\rDataPathFault\x12 \n" +
 	"\vunreachable\x18\x01 \x01(\bR\vunreachable\x12\x14\n" +
 	"\x05stuck\x18\x02 \x01(\bR\x05stuck\x12\x14\n" +
@@ -9909,7 +9963,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xd5\b\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xe1\t\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -9934,10 +9988,14 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0ewithheld_names\x18+ \x01(\v2\x1c.skep.model.v1.WithheldNamesR\rwithheldNames\x12\x1a\n" +
 	"\bcanaries\x18, \x01(\x04R\bcanaries\x12.\n" +
 	"\aone_off\x18- \x01(\v2\x15.skep.model.v1.OneOffR\x06oneOff\x12)\n" +
-	"\x10previous_release\x18. \x01(\x04R\x0fpreviousRelease\x1aB\n" +
+	"\x10previous_release\x18. \x01(\x04R\x0fpreviousRelease\x12J\n" +
+	"\fdefault_pins\x18/ \x03(\v2'.skep.model.v1.Service.DefaultPinsEntryR\vdefaultPins\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"j\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a>\n" +
+	"\x10DefaultPinsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01J\x04\b\f\x10\x1e\"j\n" +
 	"\rWithheldNames\x12\x18\n" +
 	"\aaliases\x18\x01 \x03(\tR\aaliases\x12\x1c\n" +
 	"\thostnames\x18\x02 \x03(\tR\thostnames\x12!\n" +
@@ -9947,56 +10005,56 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\fR\bpassword\x12%\n" +
 	"\x0eidentity_token\x18\x04 \x01(\fR\ridentityToken\x12%\n" +
-	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\x8f\a\n" +
+	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xc5\x06\n" +
 	"\vServiceSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ServiceSpec.LabelsEntryR\x06labels\x12;\n" +
 	"\n" +
 	"replicated\x18\x03 \x01(\v2\x19.skep.model.v1.ReplicatedH\x00R\n" +
 	"replicated\x12/\n" +
-	"\x06global\x18\x04 \x01(\v2\x15.skep.model.v1.GlobalH\x00R\x06global\x12K\n" +
+	"\x06global\x18\x04 \x01(\v2\x15.skep.model.v1.GlobalH\x00R\x06global\x12E\n" +
 	"\x0ereplicated_job\x18\n" +
-	" \x01(\v2\x1c.skep.model.v1.ReplicatedJobB\x04\xa8\xbb\x18\x02H\x00R\rreplicatedJob\x12?\n" +
+	" \x01(\v2\x1c.skep.model.v1.ReplicatedJobH\x00R\rreplicatedJob\x129\n" +
 	"\n" +
-	"global_job\x18\v \x01(\v2\x18.skep.model.v1.GlobalJobB\x04\xa8\xbb\x18\x02H\x00R\tglobalJob\x123\n" +
+	"global_job\x18\v \x01(\v2\x18.skep.model.v1.GlobalJobH\x00R\tglobalJob\x123\n" +
 	"\x06update\x18\x05 \x01(\v2\x1b.skep.model.v1.UpdateConfigR\x06update\x127\n" +
 	"\brollback\x18\x06 \x01(\v2\x1b.skep.model.v1.UpdateConfigR\brollback\x126\n" +
-	"\arestart\x18\a \x01(\v2\x1c.skep.model.v1.RestartPolicyR\arestart\x12F\n" +
-	"\rendpoint_mode\x18\b \x01(\x0e2\x1b.skep.model.v1.EndpointModeB\x04\xa8\xbb\x18\x02R\fendpointMode\x128\n" +
-	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortB\x04\xa8\xbb\x18\x02R\x05ports\x129\n" +
-	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleB\x04\xa8\xbb\x18\x02R\bschedule\x12\"\n" +
-	"\texclusive\x18\x1e \x01(\bB\x04\xa8\xbb\x18\x02R\texclusive\x12N\n" +
-	"\rmin_available\x18\x1f \x01(\x04B$\xa8\xbb\x18\x06\xba\xbb\x18\x1ca minimum of available tasksH\x01R\fminAvailable\x88\x01\x01\x1a9\n" +
+	"\arestart\x18\a \x01(\v2\x1c.skep.model.v1.RestartPolicyR\arestart\x12@\n" +
+	"\rendpoint_mode\x18\b \x01(\x0e2\x1b.skep.model.v1.EndpointModeR\fendpointMode\x122\n" +
+	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x123\n" +
+	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleR\bschedule\x12\x1c\n" +
+	"\texclusive\x18\x1e \x01(\bR\texclusive\x12(\n" +
+	"\rmin_available\x18\x1f \x01(\x04H\x01R\fminAvailable\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
 	"\x04modeB\x10\n" +
-	"\x0e_min_availableJ\x04\b\r\x10\x1e\"\xb8\x01\n" +
+	"\x0e_min_availableJ\x04\b\r\x10\x1e\"\x92\x01\n" +
 	"\rPublishedPort\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\rR\tpublished\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\rR\x06target\x127\n" +
-	"\bprotocol\x18\x03 \x01(\x0e2\x1b.skep.model.v1.PortProtocolR\bprotocol\x128\n" +
-	"\x04from\x18\x04 \x03(\tB$\xa8\xbb\x18\x06\xba\xbb\x18\x1ca port for some clients onlyR\x04from\"(\n" +
+	"\bprotocol\x18\x03 \x01(\x0e2\x1b.skep.model.v1.PortProtocolR\bprotocol\x12\x12\n" +
+	"\x04from\x18\x04 \x03(\tR\x04from\"(\n" +
 	"\n" +
 	"Replicated\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\x04R\breplicas\"\b\n" +
-	"\x06Global\"\xdd\x02\n" +
+	"\x06Global\"\xd1\x02\n" +
 	"\fUpdateConfig\x12 \n" +
 	"\vparallelism\x18\x01 \x01(\x04R\vparallelism\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12C\n" +
 	"\x0efailure_action\x18\x03 \x01(\x0e2\x1c.skep.model.v1.FailureActionR\rfailureAction\x12\x18\n" +
 	"\amonitor\x18\x04 \x01(\x03R\amonitor\x12*\n" +
 	"\x11max_failure_ratio\x18\x05 \x01(\x01R\x0fmaxFailureRatio\x120\n" +
-	"\x05order\x18\x06 \x01(\x0e2\x1a.skep.model.v1.UpdateOrderR\x05order\x123\n" +
-	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitB\x04\xa8\xbb\x18\x02R\x04wait\x12#\n" +
+	"\x05order\x18\x06 \x01(\x0e2\x1a.skep.model.v1.UpdateOrderR\x05order\x12-\n" +
+	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitR\x04wait\x12\x1d\n" +
 	"\n" +
-	"no_prepare\x18\b \x01(\bB\x04\xa8\xbb\x18\x04R\tnoPrepare\"\xc2\x01\n" +
+	"no_prepare\x18\b \x01(\bR\tnoPrepare\"\xbc\x01\n" +
 	"\rRestartPolicy\x12=\n" +
 	"\tcondition\x18\x01 \x01(\x0e2\x1f.skep.model.v1.RestartConditionR\tcondition\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12!\n" +
 	"\fmax_attempts\x18\x03 \x01(\x04R\vmaxAttempts\x12\x16\n" +
-	"\x06window\x18\x04 \x01(\x03R\x06window\x12!\n" +
-	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xf4\x01\n" +
+	"\x06window\x18\x04 \x01(\x03R\x06window\x12\x1b\n" +
+	"\tmax_delay\x18\x05 \x01(\x03R\bmaxDelay\"\xf4\x01\n" +
 	"\fUpdateStatus\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.skep.model.v1.UpdateStateR\x05state\x12\x1d\n" +
 	"\n" +
@@ -10013,41 +10071,41 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x127\n" +
 	"\btemplate\x18\x04 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12#\n" +
 	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\x12,\n" +
-	"\x12port_was_reachable\x18\x06 \x01(\bR\x10portWasReachable\"\xc0\x05\n" +
+	"\x12port_was_reachable\x18\x06 \x01(\bR\x10portWasReachable\"\x87\x05\n" +
 	"\fTaskTemplate\x12:\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x1c.skep.model.v1.ContainerSpecR\tcontainer\x12<\n" +
 	"\freservations\x18\x02 \x01(\v2\x18.skep.model.v1.ResourcesR\freservations\x12-\n" +
 	"\x06limits\x18\x03 \x01(\v2\x15.skep.model.v1.LimitsR\x06limits\x126\n" +
 	"\tplacement\x18\x04 \x01(\v2\x18.skep.model.v1.PlacementR\tplacement\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\x04R\x05force\x12 \n" +
-	"\bdefaults\x18\x06 \x01(\rB\x04\xa8\xbb\x18\x02R\bdefaults\x12B\n" +
-	"\bnetworks\x18\a \x03(\v2 .skep.model.v1.NetworkMembershipB\x04\xa8\xbb\x18\x02R\bnetworks\x12A\n" +
+	"\x05force\x18\x05 \x01(\x04R\x05force\x12\x1a\n" +
+	"\bdefaults\x18\x06 \x01(\rR\bdefaults\x12<\n" +
+	"\bnetworks\x18\a \x03(\v2 .skep.model.v1.NetworkMembershipR\bnetworks\x12;\n" +
 	"\n" +
-	"host_ports\x18\b \x03(\v2\x1c.skep.model.v1.PublishedPortB\x04\xa8\xbb\x18\x02R\thostPorts\x12<\n" +
-	"\asecrets\x18\t \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\asecrets\x12<\n" +
+	"host_ports\x18\b \x03(\v2\x1c.skep.model.v1.PublishedPortR\thostPorts\x126\n" +
+	"\asecrets\x18\t \x03(\v2\x1c.skep.model.v1.FileReferenceR\asecrets\x126\n" +
 	"\aconfigs\x18\n" +
-	" \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\aconfigs\x12=\n" +
+	" \x03(\v2\x1c.skep.model.v1.FileReferenceR\aconfigs\x127\n" +
 	"\n" +
-	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriver\x12O\n" +
-	"\bidentity\x18\x1e \x01(\v2\x1e.skep.model.v1.ServiceIdentityB\x13\xa8\xbb\x18\x04\xba\xbb\x18\van identityR\bidentityJ\x04\b\f\x10\x1e\"G\n" +
+	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverR\tlogDriver\x12:\n" +
+	"\bidentity\x18\x1e \x01(\v2\x1e.skep.model.v1.ServiceIdentityR\bidentityJ\x04\b\f\x10\x1e\"G\n" +
 	"\x11NetworkMembership\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xbb\x01\n" +
+	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xaf\x01\n" +
 	"\x06Limits\x12\x1b\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03R\bnanoCpus\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x12\n" +
-	"\x04pids\x18\x03 \x01(\x03R\x04pids\x12#\n" +
+	"\x04pids\x18\x03 \x01(\x03R\x04pids\x12\x1d\n" +
 	"\n" +
-	"swap_bytes\x18\x04 \x01(\x03B\x04\xa8\xbb\x18\x02R\tswapBytes\x12)\n" +
+	"swap_bytes\x18\x04 \x01(\x03R\tswapBytes\x12#\n" +
 	"\n" +
-	"swappiness\x18\x05 \x01(\rB\x04\xa8\xbb\x18\x02H\x00R\n" +
+	"swappiness\x18\x05 \x01(\rH\x00R\n" +
 	"swappiness\x88\x01\x01B\r\n" +
-	"\v_swappiness\"\xa0\x01\n" +
+	"\v_swappiness\"\x96\x01\n" +
 	"\tPlacement\x12 \n" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
-	"\x06spread\x18\x03 \x03(\tR\x06spread\x12&\n" +
-	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\xca\t\n" +
+	"\x06spread\x18\x03 \x03(\tR\x06spread\x12\x1c\n" +
+	"\tplatforms\x18\x04 \x03(\tR\tplatforms\"\xd4\b\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -10066,19 +10124,19 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\tread_only\x18\r \x01(\bR\breadOnly\x12\x17\n" +
 	"\acap_add\x18\x0e \x03(\tR\x06capAdd\x12\x19\n" +
 	"\bcap_drop\x18\x0f \x03(\tR\acapDrop\x12\x10\n" +
-	"\x03tty\x18\x10 \x01(\bR\x03tty\x12\x18\n" +
-	"\x04init\x18\x11 \x01(\bB\x04\xa8\xbb\x18\x02R\x04init\x12C\n" +
+	"\x03tty\x18\x10 \x01(\bR\x03tty\x12\x12\n" +
+	"\x04init\x18\x11 \x01(\bR\x04init\x12C\n" +
 	"\asysctls\x18\x12 \x03(\v2).skep.model.v1.ContainerSpec.SysctlsEntryR\asysctls\x12/\n" +
 	"\aulimits\x18\x13 \x03(\v2\x15.skep.model.v1.UlimitR\aulimits\x12\"\n" +
 	"\room_score_adj\x18\x14 \x01(\x03R\voomScoreAdj\x12\x14\n" +
-	"\x05hosts\x18\x16 \x03(\tR\x05hosts\x120\n" +
-	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigB\x04\xa8\xbb\x18\x02R\x03dns\x128\n" +
-	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckB\x04\xa8\xbb\x18\x02R\x06health\x125\n" +
-	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceB\x04\xa8\xbb\x18\x02R\adevices\x124\n" +
-	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x12U\n" +
-	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB&\xa8\xbb\x18\x04\xba\xbb\x18\x1ea choice of the user namespaceR\x06userns\x12/\n" +
-	"\bcsi_node\x18+ \x01(\tB\x14\xa8\xbb\x18\x05\xba\xbb\x18\fa CSI driverR\acsiNode\x12;\n" +
-	"\x0ecsi_controller\x18, \x01(\tB\x14\xa8\xbb\x18\x05\xba\xbb\x18\fa CSI driverR\rcsiController\x1a9\n" +
+	"\x05hosts\x18\x16 \x03(\tR\x05hosts\x12*\n" +
+	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigR\x03dns\x122\n" +
+	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckR\x06health\x12/\n" +
+	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceR\adevices\x12*\n" +
+	"\x11no_new_privileges\x18) \x01(\bR\x0fnoNewPrivileges\x12-\n" +
+	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsR\x06userns\x12\x19\n" +
+	"\bcsi_node\x18+ \x01(\tR\acsiNode\x12%\n" +
+	"\x0ecsi_controller\x18, \x01(\tR\rcsiController\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -10092,7 +10150,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Ulimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04soft\x18\x02 \x01(\x03R\x04soft\x12\x12\n" +
-	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xcb\a\n" +
+	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xec\x06\n" +
 	"\x05Mount\x12,\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.skep.model.v1.MountTypeR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
@@ -10103,18 +10161,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"tmpfs_size\x18\x06 \x01(\x03R\ttmpfsSize\x12\x1d\n" +
 	"\n" +
 	"tmpfs_mode\x18\a \x01(\rR\ttmpfsMode\x12#\n" +
-	"\rcreate_source\x18\b \x01(\bR\fcreateSource\x12)\n" +
-	"\rvolume_nocopy\x18\t \x01(\bB\x04\xa8\xbb\x18\x02R\fvolumeNocopy\x12+\n" +
+	"\rcreate_source\x18\b \x01(\bR\fcreateSource\x12#\n" +
+	"\rvolume_nocopy\x18\t \x01(\bR\fvolumeNocopy\x12%\n" +
 	"\x0evolume_subpath\x18\n" +
-	" \x01(\tB\x04\xa8\xbb\x18\x02R\rvolumeSubpath\x12Q\n" +
-	"\rvolume_labels\x18\v \x03(\v2&.skep.model.v1.Mount.VolumeLabelsEntryB\x04\xa8\xbb\x18\x02R\fvolumeLabels\x12)\n" +
-	"\rvolume_driver\x18\f \x01(\tB\x04\xa8\xbb\x18\x02R\fvolumeDriver\x12T\n" +
-	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryB\x04\xa8\xbb\x18\x02R\rvolumeOptions\x12[\n" +
-	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionB\x16\xa8\xbb\x18\x02\xba\xbb\x18\x0ebind-recursiveR\rbindRecursion\x12)\n" +
-	"\rcheck_options\x18\x0f \x01(\bB\x04\xa8\xbb\x18\x03R\fcheckOptions\x12*\n" +
-	"\fwait_for_pin\x18\x10 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\n" +
-	"waitForPin\x12_\n" +
-	"\x0fvolume_snapshot\x18\x11 \x01(\v2\x1d.skep.model.v1.VolumeSnapshotB\x17\xa8\xbb\x18\x05\xba\xbb\x18\x0fvolume-snapshotR\x0evolumeSnapshot\x1a?\n" +
+	" \x01(\tR\rvolumeSubpath\x12K\n" +
+	"\rvolume_labels\x18\v \x03(\v2&.skep.model.v1.Mount.VolumeLabelsEntryR\fvolumeLabels\x12#\n" +
+	"\rvolume_driver\x18\f \x01(\tR\fvolumeDriver\x12N\n" +
+	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryR\rvolumeOptions\x12C\n" +
+	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionR\rbindRecursion\x12#\n" +
+	"\rcheck_options\x18\x0f \x01(\bR\fcheckOptions\x12 \n" +
+	"\fwait_for_pin\x18\x10 \x01(\bR\n" +
+	"waitForPin\x12F\n" +
+	"\x0fvolume_snapshot\x18\x11 \x01(\v2\x1d.skep.model.v1.VolumeSnapshotR\x0evolumeSnapshot\x1a?\n" +
 	"\x11VolumeLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
@@ -10342,13 +10400,13 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Userns\x12\x16\n" +
 	"\x12USERNS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vUSERNS_HOST\x10\x01\x12\x12\n" +
-	"\x0eUSERNS_PRIVATE\x10\x02*\xad\x01\n" +
+	"\x0eUSERNS_PRIVATE\x10\x02*\x81\x01\n" +
 	"\tMountType\x12\x1a\n" +
 	"\x16MOUNT_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMOUNT_TYPE_BIND\x10\x01\x12\x14\n" +
-	"\x10MOUNT_TYPE_TMPFS\x10\x02\x12'\n" +
-	"\x11MOUNT_TYPE_VOLUME\x10\x03\x1a\x10\xa8\xbb\x18\x02\xba\xbb\x18\ba volume\x120\n" +
-	"\x12MOUNT_TYPE_CLUSTER\x10\x04\x1a\x18\xa8\xbb\x18\x05\xba\xbb\x18\x10a cluster volume*\xf0\x02\n" +
+	"\x10MOUNT_TYPE_TMPFS\x10\x02\x12\x15\n" +
+	"\x11MOUNT_TYPE_VOLUME\x10\x03\x12\x16\n" +
+	"\x12MOUNT_TYPE_CLUSTER\x10\x04*\xf0\x02\n" +
 	"\tTaskState\x12\x1a\n" +
 	"\x16TASK_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12TASK_STATE_PENDING\x10@\x12\x18\n" +
@@ -10363,17 +10421,17 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x11TASK_STATE_FAILED\x10\xc0\x05\x12\x18\n" +
 	"\x13TASK_STATE_REJECTED\x10\x80\x06\x12\x16\n" +
 	"\x11TASK_STATE_REMOVE\x10\xa0\x06\x12\x18\n" +
-	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xd3\x02\n" +
+	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xe8\x01\n" +
 	"\bUserRole\x12\x19\n" +
 	"\x15USER_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10USER_ROLE_VIEWER\x10\x01\x12\x16\n" +
 	"\x12USER_ROLE_OPERATOR\x10\x02\x12\x13\n" +
 	"\x0fUSER_ROLE_ADMIN\x10\x03\x12\x15\n" +
-	"\x11USER_ROLE_ROTATOR\x10\x04\x123\n" +
-	"\x13USER_ROLE_DISCOVERY\x10\x05\x1a\x1a\xa8\xbb\x18\x02\xba\xbb\x18\x12the role discovery\x123\n" +
-	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x1a\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a team\x125\n" +
-	"\x17USER_ROLE_TEAM_OPERATOR\x10\a\x1a\x18\xa8\xbb\x18\x04\xba\xbb\x18\x10a role in a team\x121\n" +
-	"\x12USER_ROLE_SUPPLIER\x10\b\x1a\x19\xa8\xbb\x18\x05\xba\xbb\x18\x11the role supplier*j\n" +
+	"\x11USER_ROLE_ROTATOR\x10\x04\x12\x17\n" +
+	"\x13USER_ROLE_DISCOVERY\x10\x05\x12\x19\n" +
+	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x12\x1b\n" +
+	"\x17USER_ROLE_TEAM_OPERATOR\x10\a\x12\x16\n" +
+	"\x12USER_ROLE_SUPPLIER\x10\b*j\n" +
 	"\bTokenEnd\x12\x19\n" +
 	"\x15TOKEN_END_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11TOKEN_END_USED_UP\x10\x01\x12\x15\n" +
@@ -10398,7 +10456,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -10504,46 +10562,51 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	nil,                          // 101: skep.model.v1.NodeSpec.LabelsEntry
 	nil,                          // 102: skep.model.v1.NodeDescription.EngineLabelsEntry
 	nil,                          // 103: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 104: skep.model.v1.Resources.GenericEntry
-	(*DataPathFault_Peer)(nil),   // 105: skep.model.v1.DataPathFault.Peer
-	nil,                          // 106: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 107: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 108: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 109: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 110: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 111: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 112: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 113: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 114: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 115: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 116: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 117: skep.model.v1.BackupStatus
-	(*ImageTrust)(nil),           // 118: skep.model.v1.ImageTrust
-	(*ServiceCA)(nil),            // 119: skep.model.v1.ServiceCA
-	(*FloatingAddress)(nil),      // 120: skep.model.v1.FloatingAddress
-	(WitnessMode)(0),             // 121: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 122: skep.model.v1.BackupSchedule
-	(*ServiceCertSettings)(nil),  // 123: skep.model.v1.ServiceCertSettings
-	(*CSINode)(nil),              // 124: skep.model.v1.CSINode
-	(*ClusterVolumeReport)(nil),  // 125: skep.model.v1.ClusterVolumeReport
-	(*ImageInventory)(nil),       // 126: skep.model.v1.ImageInventory
-	(*FileRotation)(nil),         // 127: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 128: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 129: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 130: skep.model.v1.ImageProof
-	(*OneOff)(nil),               // 131: skep.model.v1.OneOff
-	(*ReplicatedJob)(nil),        // 132: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 133: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 134: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 135: skep.model.v1.LogDriver
-	(*ServiceIdentity)(nil),      // 136: skep.model.v1.ServiceIdentity
-	(*HealthCheck)(nil),          // 137: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 138: skep.model.v1.Device
-	(BindRecursion)(0),           // 139: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 140: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 141: skep.model.v1.SlotMemory
-	(ProbeAnswer)(0),             // 142: skep.model.v1.ProbeAnswer
-	(*Readiness)(nil),            // 143: skep.model.v1.Readiness
+	nil,                          // 104: skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	nil,                          // 105: skep.model.v1.Resources.GenericEntry
+	(*DataPathFault_Peer)(nil),   // 106: skep.model.v1.DataPathFault.Peer
+	nil,                          // 107: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 108: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 109: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 110: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 111: skep.model.v1.Service.DefaultPinsEntry
+	nil,                          // 112: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 113: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 114: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 115: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 116: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 117: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 118: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 119: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 120: skep.model.v1.ImageTrust
+	(*ServiceCA)(nil),            // 121: skep.model.v1.ServiceCA
+	(*FloatingAddress)(nil),      // 122: skep.model.v1.FloatingAddress
+	(WitnessMode)(0),             // 123: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 124: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 125: skep.model.v1.ServiceCertSettings
+	(*CSINode)(nil),              // 126: skep.model.v1.CSINode
+	(*ClusterVolumeReport)(nil),  // 127: skep.model.v1.ClusterVolumeReport
+	(*ImageInventory)(nil),       // 128: skep.model.v1.ImageInventory
+	(*VolumeGeneration)(nil),     // 129: skep.model.v1.VolumeGeneration
+	(*MisplacedData)(nil),        // 130: skep.model.v1.MisplacedData
+	(*DeletionMark)(nil),         // 131: skep.model.v1.DeletionMark
+	(*FileRotation)(nil),         // 132: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 133: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 134: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 135: skep.model.v1.ImageProof
+	(*OneOff)(nil),               // 136: skep.model.v1.OneOff
+	(*ReplicatedJob)(nil),        // 137: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 138: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 139: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 140: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 141: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 142: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 143: skep.model.v1.Device
+	(BindRecursion)(0),           // 144: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 145: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 146: skep.model.v1.SlotMemory
+	(ProbeAnswer)(0),             // 147: skep.model.v1.ProbeAnswer
+	(*Readiness)(nil),            // 148: skep.model.v1.Readiness
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	32,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -10553,11 +10616,11 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	39,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	35,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	37,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	117, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	119, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	34,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	118, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	119, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
-	120, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
+	120, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	121, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	122, // 11: skep.model.v1.Cluster.floating_addresses:type_name -> skep.model.v1.FloatingAddress
 	36,  // 12: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 13: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 14: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
@@ -10566,10 +10629,10 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	100, // 17: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	41,  // 18: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 19: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	121, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	122, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	123, // 20: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	124, // 21: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	22,  // 22: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	123, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	125, // 23: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
 	4,   // 24: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 25: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	46,  // 26: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -10602,116 +10665,121 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	102, // 53: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
 	103, // 54: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
 	57,  // 55: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	124, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
-	125, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
+	126, // 56: skep.model.v1.NodeDescription.csi_nodes:type_name -> skep.model.v1.CSINode
+	127, // 57: skep.model.v1.NodeDescription.cluster_volumes:type_name -> skep.model.v1.ClusterVolumeReport
 	56,  // 58: skep.model.v1.NodeDescription.host_problems:type_name -> skep.model.v1.HostProblem
-	126, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
+	128, // 59: skep.model.v1.NodeDescription.images:type_name -> skep.model.v1.ImageInventory
 	55,  // 60: skep.model.v1.NodeDescription.unlock_key_save:type_name -> skep.model.v1.UnlockKeySave
-	25,  // 61: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	104, // 62: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 63: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 64: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	62,  // 65: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	61,  // 66: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
-	60,  // 67: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
-	63,  // 68: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
-	105, // 69: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
-	29,  // 70: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
-	11,  // 71: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	30,  // 72: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
-	0,   // 73: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	32,  // 74: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 75: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	32,  // 76: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 77: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	68,  // 78: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	127, // 79: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	106, // 80: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	32,  // 81: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	71,  // 82: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	107, // 83: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	108, // 84: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	32,  // 85: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	76,  // 86: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	82,  // 87: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	75,  // 88: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	72,  // 89: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	128, // 90: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	129, // 91: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	109, // 92: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	130, // 93: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	74,  // 94: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
-	131, // 95: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
-	110, // 96: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	78,  // 97: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	79,  // 98: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	132, // 99: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	133, // 100: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	80,  // 101: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	80,  // 102: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	81,  // 103: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 104: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	77,  // 105: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	134, // 106: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 107: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 108: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 109: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 110: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 111: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 112: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	32,  // 113: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	84,  // 114: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	88,  // 115: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	58,  // 116: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	86,  // 117: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	87,  // 118: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	85,  // 119: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	77,  // 120: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	69,  // 121: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	69,  // 122: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	135, // 123: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	136, // 124: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
-	111, // 125: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	91,  // 126: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	112, // 127: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	90,  // 128: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	89,  // 129: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	137, // 130: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	138, // 131: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 132: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 133: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	113, // 134: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	114, // 135: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	139, // 136: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	92,  // 137: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
-	31,  // 138: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
-	24,  // 139: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	94,  // 140: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	72,  // 141: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	140, // 142: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	141, // 143: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 144: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	142, // 145: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
-	143, // 146: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
-	32,  // 147: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 148: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	64,  // 149: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	64,  // 150: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	97,  // 151: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	96,  // 152: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	115, // 153: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 154: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	32,  // 155: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 156: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	116, // 157: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	99,  // 158: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 159: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 160: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	161, // [161:161] is the sub-list for method output_type
-	161, // [161:161] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	129, // 61: skep.model.v1.NodeDescription.volume_generations:type_name -> skep.model.v1.VolumeGeneration
+	104, // 62: skep.model.v1.NodeDescription.unpinned_volumes:type_name -> skep.model.v1.NodeDescription.UnpinnedVolumesEntry
+	25,  // 63: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	105, // 64: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 65: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 66: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	62,  // 67: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	61,  // 68: skep.model.v1.NodeStatus.unresponsive_tasks:type_name -> skep.model.v1.UnresponsiveTask
+	60,  // 69: skep.model.v1.NodeStatus.data_path_fault:type_name -> skep.model.v1.DataPathFault
+	63,  // 70: skep.model.v1.NodeStatus.log_disk_fault:type_name -> skep.model.v1.LogDiskFault
+	130, // 71: skep.model.v1.NodeStatus.misplaced_data:type_name -> skep.model.v1.MisplacedData
+	131, // 72: skep.model.v1.NodeStatus.last_deletion:type_name -> skep.model.v1.DeletionMark
+	106, // 73: skep.model.v1.DataPathFault.lost_peers:type_name -> skep.model.v1.DataPathFault.Peer
+	29,  // 74: skep.model.v1.UnresponsiveTask.cause:type_name -> skep.model.v1.UnresponsiveTask.Cause
+	11,  // 75: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	30,  // 76: skep.model.v1.LogDiskFault.cause:type_name -> skep.model.v1.LogDiskFault.Cause
+	0,   // 77: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	32,  // 78: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 79: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	32,  // 80: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 81: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	68,  // 82: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	132, // 83: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	107, // 84: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	32,  // 85: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	71,  // 86: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	108, // 87: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	109, // 88: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	32,  // 89: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	76,  // 90: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	82,  // 91: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	75,  // 92: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	72,  // 93: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	133, // 94: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	134, // 95: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	110, // 96: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	135, // 97: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	74,  // 98: skep.model.v1.Service.withheld_names:type_name -> skep.model.v1.WithheldNames
+	136, // 99: skep.model.v1.Service.one_off:type_name -> skep.model.v1.OneOff
+	111, // 100: skep.model.v1.Service.default_pins:type_name -> skep.model.v1.Service.DefaultPinsEntry
+	112, // 101: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	78,  // 102: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	79,  // 103: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	137, // 104: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	138, // 105: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	80,  // 106: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	80,  // 107: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	81,  // 108: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 109: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	77,  // 110: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	139, // 111: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 112: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 113: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 114: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 115: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 116: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 117: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	32,  // 118: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	84,  // 119: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	88,  // 120: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	58,  // 121: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	86,  // 122: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	87,  // 123: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	85,  // 124: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	77,  // 125: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	69,  // 126: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	69,  // 127: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	140, // 128: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	141, // 129: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	113, // 130: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	91,  // 131: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	114, // 132: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	90,  // 133: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	89,  // 134: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	142, // 135: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	143, // 136: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 137: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 138: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	115, // 139: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	116, // 140: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	144, // 141: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	92,  // 142: skep.model.v1.Mount.volume_snapshot:type_name -> skep.model.v1.VolumeSnapshot
+	31,  // 143: skep.model.v1.VolumeSnapshot.method:type_name -> skep.model.v1.VolumeSnapshot.Method
+	24,  // 144: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	94,  // 145: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	72,  // 146: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	145, // 147: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	146, // 148: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 149: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	147, // 150: skep.model.v1.TaskStatus.probe_answer:type_name -> skep.model.v1.ProbeAnswer
+	148, // 151: skep.model.v1.TaskStatus.readiness:type_name -> skep.model.v1.Readiness
+	32,  // 152: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 153: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	64,  // 154: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	64,  // 155: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	97,  // 156: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	96,  // 157: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	117, // 158: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 159: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	32,  // 160: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 161: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	118, // 162: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	99,  // 163: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 164: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 165: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	166, // [166:166] is the sub-list for method output_type
+	166, // [166:166] is the sub-list for method input_type
+	166, // [166:166] is the sub-list for extension type_name
+	166, // [166:166] is the sub-list for extension extendee
+	0,   // [0:166] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -10719,6 +10787,7 @@ func file_skep_model_v1_model_proto_init() {
 	if File_skep_model_v1_model_proto != nil {
 		return
 	}
+	file_skep_model_v1_anonymous_volume_proto_init()
 	file_skep_model_v1_backup_proto_init()
 	file_skep_model_v1_balance_proto_init()
 	file_skep_model_v1_csi_proto_init()
@@ -10728,12 +10797,12 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_image_inventory_proto_init()
 	file_skep_model_v1_image_trust_proto_init()
 	file_skep_model_v1_job_proto_init()
-	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_logging_proto_init()
 	file_skep_model_v1_mount_proto_init()
 	file_skep_model_v1_rotation_proto_init()
 	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
+	file_skep_model_v1_volume_generation_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[8].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[37].OneofWrappers = []any{}
@@ -10752,7 +10821,7 @@ func file_skep_model_v1_model_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   85,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

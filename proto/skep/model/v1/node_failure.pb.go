@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// NodeFailure is a time in which a node was down. It stays when the node is removed. Written from feature level 3.
+// NodeFailure is a time in which a node was down. It stays when the node is removed.
 // Its times are log time.
 type NodeFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`

@@ -720,7 +720,7 @@ var File_skep_model_v1_service_identity_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\n" +
-	"$skep/model/v1/service_identity.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/level.proto\"\x9c\x02\n" +
+	"$skep/model/v1/service_identity.proto\x12\rskep.model.v1\"\xf9\x01\n" +
 	"\x0fServiceIdentity\x12\x15\n" +
 	"\x03uid\x18\x01 \x01(\rH\x00R\x03uid\x88\x01\x01\x12\x15\n" +
 	"\x03gid\x18\x02 \x01(\rH\x01R\x03gid\x88\x01\x01\x12\x12\n" +
@@ -728,8 +728,8 @@ const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\x06signal\x18\x04 \x01(\tR\x06signal\x12\x18\n" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x124\n" +
 	"\x06tokens\x18\x06 \x03(\v2\x1c.skep.model.v1.IdentityTokenR\x06tokens\x12\x16\n" +
-	"\x06expiry\x18\a \x01(\x03R\x06expiry\x127\n" +
-	"\x05login\x18\b \x01(\bB!\xa8\xbb\x18\x06\xba\xbb\x18\x19the identity option loginR\x05loginB\x06\n" +
+	"\x06expiry\x18\a \x01(\x03R\x06expiry\x12\x14\n" +
+	"\x05login\x18\b \x01(\bR\x05loginB\x06\n" +
 	"\x04_uidB\x06\n" +
 	"\x04_gid\"?\n" +
 	"\rIdentityToken\x12\x12\n" +
@@ -828,7 +828,6 @@ func file_skep_model_v1_service_identity_proto_init() {
 	if File_skep_model_v1_service_identity_proto != nil {
 		return
 	}
-	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_service_identity_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

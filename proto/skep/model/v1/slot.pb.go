@@ -21,7 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// TaskRole is the part that a task has in its slot. From feature level 4.
+// TaskRole is the part that a task has in its slot.
 type TaskRole int32
 
 const (
@@ -79,7 +79,7 @@ func (TaskRole) EnumDescriptor() ([]byte, []int) {
 }
 
 // SlotMemory describes the earlier tasks of a slot: their failures in the revision of the task that carries the memory, and
-// where they have left data. So no decision depends on the tasks that the history keeps. From feature level 4.
+// where they have left data. So no decision depends on the tasks that the history keeps.
 type SlotMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of tasks that ended by themselves.
@@ -90,9 +90,9 @@ type SlotMemory struct {
 	ShortRuns uint32 `protobuf:"varint,3,opt,name=short_runs,json=shortRuns,proto3" json:"short_runs,omitempty"`
 	// At most 16 nodes, the oldest failure first.
 	Failures []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
-	// The revision that the slot had before, if no program of a later one can have started in it. From feature level 5.
+	// The revision that the slot had before, if no program of a later one can have started in it.
 	FallbackRevision uint64 `protobuf:"varint,6,opt,name=fallback_revision,json=fallbackRevision,proto3" json:"fallback_revision,omitempty"`
-	// The named volumes that earlier tasks of any revision have used, the last use first. From feature level 6.
+	// The named volumes that earlier tasks of any revision have used, the last use first.
 	Copies        []*VolumeCopy `protobuf:"bytes,7,rep,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

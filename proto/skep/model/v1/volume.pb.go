@@ -47,12 +47,16 @@ type Volume struct {
 	Move *VolumeMove `protobuf:"bytes,22,opt,name=move,proto3" json:"move,omitempty"`
 	// A move of the data has begun once, so another node can have an old copy. Apply sets it.
 	Moved bool `protobuf:"varint,23,opt,name=moved,proto3" json:"moved,omitempty"`
-	// An operator has pinned this data with CreateVolume in place of an unpinned volume with the name. From feature level 5.
+	// An operator has pinned this data with CreateVolume in place of an unpinned volume with the name.
 	Confirmed bool `protobuf:"varint,24,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Set if the data has got this name by ReplaceVolumes or UseVolume. From feature level 5.
+	// Set if the data has got this name by ReplaceVolumes or UseVolume.
 	Replacement *VolumeReplacement `protobuf:"bytes,25,opt,name=replacement,proto3" json:"replacement,omitempty"`
-	// Set if the data was restored from a backup. From feature level 6.
-	Origin        *VolumeOrigin `protobuf:"bytes,26,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Set if the data was restored from a backup.
+	Origin *VolumeOrigin `protobuf:"bytes,26,opt,name=origin,proto3" json:"origin,omitempty"`
+	// The highest VolumeGeneration that a node has reported for the data. Apply sets it. From feature level 7.
+	Generation uint64 `protobuf:"varint,30,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The node has last reported a lower one, so no task gets the volume. Apply sets it. From feature level 7.
+	Older         bool `protobuf:"varint,31,opt,name=older,proto3" json:"older,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -185,6 +189,20 @@ func (x *Volume) GetOrigin() *VolumeOrigin {
 	return nil
 }
 
+func (x *Volume) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Volume) GetOlder() bool {
+	if x != nil {
+		return x.Older
+	}
+	return false
+}
+
 // VolumeOrigin is the backup from which the data of a volume was restored.
 type VolumeOrigin struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -251,7 +269,7 @@ type VolumeReplacement struct {
 	FormerNode []byte `protobuf:"bytes,3,opt,name=former_node,json=formerNode,proto3" json:"former_node,omitempty"`
 	// The node has renamed its directories.
 	Renamed bool `protobuf:"varint,4,opt,name=renamed,proto3" json:"renamed,omitempty"`
-	// An operator has chosen this copy with UseVolume. From feature level 6.
+	// An operator has chosen this copy with UseVolume.
 	Chosen        bool `protobuf:"varint,5,opt,name=chosen,proto3" json:"chosen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -409,7 +427,7 @@ type NodeVolume struct {
 	Options map[string]string `protobuf:"bytes,5,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Directory with the data on the node.
 	Path string `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
-	// The volume ends with its task.
+	// The volume belongs to one task. No other task gets it.
 	Anonymous bool `protobuf:"varint,7,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
 	// Space on the disk in bytes. Set only if the request asks for sizes.
 	Size int64 `protobuf:"varint,8,opt,name=size,proto3" json:"size,omitempty"`
@@ -420,7 +438,9 @@ type NodeVolume struct {
 	// No task has had the volume yet, so its options can still change.
 	Unused bool `protobuf:"varint,11,opt,name=unused,proto3" json:"unused,omitempty"`
 	// As in Volume.
-	Origin        *VolumeOrigin `protobuf:"bytes,12,opt,name=origin,proto3" json:"origin,omitempty"`
+	Origin *VolumeOrigin `protobuf:"bytes,12,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Set for an anonymous volume that is kept after the end of its task.
+	Kept          *KeptCopy `protobuf:"bytes,13,opt,name=kept,proto3" json:"kept,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -539,11 +559,18 @@ func (x *NodeVolume) GetOrigin() *VolumeOrigin {
 	return nil
 }
 
+func (x *NodeVolume) GetKept() *KeptCopy {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
 var File_skep_model_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a\x19skep/model/v1/model.proto\"\xa0\x04\n" +
+	"\x1askep/model/v1/volume.proto\x12\rskep.model.v1\x1a$skep/model/v1/anonymous_volume.proto\x1a\x19skep/model/v1/model.proto\"\xd6\x04\n" +
 	"\x06Volume\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -558,7 +585,11 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x05moved\x18\x17 \x01(\bR\x05moved\x12\x1c\n" +
 	"\tconfirmed\x18\x18 \x01(\bR\tconfirmed\x12B\n" +
 	"\vreplacement\x18\x19 \x01(\v2 .skep.model.v1.VolumeReplacementR\vreplacement\x123\n" +
-	"\x06origin\x18\x1a \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x1a9\n" +
+	"\x06origin\x18\x1a \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x1e \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05older\x18\x1f \x01(\bR\x05older\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\b\x10\x14\":\n" +
@@ -577,7 +608,7 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\fR\x02to\x12\x14\n" +
-	"\x05until\x18\x04 \x01(\x03R\x05until\"\x84\x04\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\"\xb1\x04\n" +
 	"\n" +
 	"NodeVolume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -593,7 +624,8 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x04copy\x18\n" +
 	" \x01(\fR\x04copy\x12\x16\n" +
 	"\x06unused\x18\v \x01(\bR\x06unused\x123\n" +
-	"\x06origin\x18\f \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x1a9\n" +
+	"\x06origin\x18\f \x01(\v2\x1b.skep.model.v1.VolumeOriginR\x06origin\x12+\n" +
+	"\x04kept\x18\r \x01(\v2\x17.skep.model.v1.KeptCopyR\x04kept\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -624,6 +656,7 @@ var file_skep_model_v1_volume_proto_goTypes = []any{
 	nil,                       // 6: skep.model.v1.NodeVolume.LabelsEntry
 	nil,                       // 7: skep.model.v1.NodeVolume.OptionsEntry
 	(*Meta)(nil),              // 8: skep.model.v1.Meta
+	(*KeptCopy)(nil),          // 9: skep.model.v1.KeptCopy
 }
 var file_skep_model_v1_volume_proto_depIdxs = []int32{
 	8, // 0: skep.model.v1.Volume.meta:type_name -> skep.model.v1.Meta
@@ -634,11 +667,12 @@ var file_skep_model_v1_volume_proto_depIdxs = []int32{
 	6, // 5: skep.model.v1.NodeVolume.labels:type_name -> skep.model.v1.NodeVolume.LabelsEntry
 	7, // 6: skep.model.v1.NodeVolume.options:type_name -> skep.model.v1.NodeVolume.OptionsEntry
 	1, // 7: skep.model.v1.NodeVolume.origin:type_name -> skep.model.v1.VolumeOrigin
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	9, // 8: skep.model.v1.NodeVolume.kept:type_name -> skep.model.v1.KeptCopy
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_volume_proto_init() }
@@ -646,6 +680,7 @@ func file_skep_model_v1_volume_proto_init() {
 	if File_skep_model_v1_volume_proto != nil {
 		return
 	}
+	file_skep_model_v1_anonymous_volume_proto_init()
 	file_skep_model_v1_model_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -470,7 +470,7 @@ type StreamRequest struct {
 	// member record. Set only in the first message.
 	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	// Raft ids of the members that do not respond to the sender, in each message while the
-	// sender leads. Older versions send none.
+	// sender leads.
 	Silent        []uint64 `protobuf:"varint,6,rep,packed,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -978,8 +978,7 @@ type ReadyRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	RaftId  uint64                 `protobuf:"varint,1,opt,name=raft_id,json=raftId,proto3" json:"raft_id,omitempty"`
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Absent: the node runs commit 5b875d3 and has feature level 1.
-	Hello *v11.Hello `protobuf:"bytes,3,opt,name=hello,proto3" json:"hello,omitempty"`
+	Hello   *v11.Hello             `protobuf:"bytes,3,opt,name=hello,proto3" json:"hello,omitempty"`
 	// The caller joins as the witness. It has received no data keys.
 	Witness       bool `protobuf:"varint,4,opt,name=witness,proto3" json:"witness,omitempty"`
 	unknownFields protoimpl.UnknownFields
