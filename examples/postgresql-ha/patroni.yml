@@ -39,7 +39,7 @@ postgresql:
   listen: 0.0.0.0:5432
   connect_address: db{{.Task.Slot}}:5432
   data_dir: /data/pg
-  bin_dir: /usr/lib/postgresql/15/bin
+  bin_dir: /usr/lib/postgresql/17/bin
   pgpass: /tmp/pgpass
   use_unix_socket: true
   use_unix_socket_repl: true

@@ -3,7 +3,7 @@ patroni_says() {
 	curl --fail --silent --max-time 4 --output /dev/null --cacert /run/identity/ca.crt "https://$(hostname):8008/$1"
 }
 receives_changes() {
-	/usr/lib/postgresql/15/bin/psql -h /tmp -Atc 'SELECT status FROM pg_stat_wal_receiver WHERE latest_end_lsn IS NOT NULL' | grep -q streaming
+	/usr/lib/postgresql/17/bin/psql -h /tmp -Atc 'SELECT status FROM pg_stat_wal_receiver WHERE latest_end_lsn IS NOT NULL' | grep -q streaming
 }
 
 patroni_says primary && exit 0

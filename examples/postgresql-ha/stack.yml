@@ -18,13 +18,16 @@ services:
   etcd:
     <<: *common
     hostname: "etcd{{.Task.Slot}}"
-    command: [sh, /etc/etcd.sh]
+    command: [bash, /etc/watch-disk.sh, sh, /etc/etcd.sh]
+    init: true # watch-disk.sh cannot kill process 1
     environment:
       ETCDCTL_ENDPOINTS: https://etcd1:2379,https://etcd2:2379,https://etcd3:2379
       ETCDCTL_CACERT: /run/identity/ca.crt
       ETCDCTL_CERT: /run/identity/tls.crt
       ETCDCTL_KEY: /run/identity/tls.key
-    configs: [{source: etcd, target: /etc/etcd.sh}]
+    configs:
+      - {source: etcd, target: /etc/etcd.sh}
+      - {source: watch-disk, target: /etc/watch-disk.sh}
     networks: [members]
     volumes: ["etcd:/data"]
     healthcheck: {interval: 5s, timeout: 5s, start_interval: 1s, start_period: 10m}
@@ -39,7 +42,7 @@ services:
   db:
     <<: *common
     hostname: "db{{.Task.Slot}}"
-    command: [patroni, /etc/patroni.yml]
+    command: [bash, /etc/watch-disk.sh, patroni, /etc/patroni.yml]
     init: true
     environment:
       PATRONICTL_CONFIG_FILE: /etc/patroni.yml
@@ -48,6 +51,7 @@ services:
       - {source: patroni, target: /etc/patroni.yml}
       - {source: ready, target: /etc/ready.sh}
       - {source: service, target: /etc/pg_service.conf}
+      - {source: watch-disk, target: /etc/watch-disk.sh}
     networks:
       members: {aliases: [postgres]} # clients verify this name in the certificate
     volumes: ["db:/data"]
@@ -87,12 +91,13 @@ networks:
   clients: {internal: true}
 
 volumes:
-  etcd: {name: "pg_etcd-{{.Task.Slot}}", driver_opts: {pin: "true"}}
-  db: {name: "pg_db-{{.Task.Slot}}", driver_opts: {pin: "true"}}
+  etcd: {name: "pg_etcd-{{.Task.Slot}}"}
+  db: {name: "pg_db-{{.Task.Slot}}"}
 
 configs:
   etcd: {file: ./etcd.sh}
   patroni: {file: ./patroni.yml, template_driver: golang}
   ready: {file: ./ready.sh}
   service: {file: ./pg_service.conf}
+  watch-disk: {file: ./watch-disk.sh}
   haproxy: {file: ./haproxy.cfg}

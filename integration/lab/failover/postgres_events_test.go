@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/testenv"
+	"github.com/skep-project/skep/internal/wait"
 )
 
 // These limit the pauses of writes on a busy machine. BenchmarkPostgreSQL measures them.
@@ -19,6 +20,8 @@ const (
 	noPause = 10 * time.Second
 	// switchoverPause is for a primary that stops cleanly, and failoverPause for a member whose lock must expire.
 	switchoverPause, failoverPause = 30 * time.Second, 75 * time.Second
+	// hangLimit is the limit of watch-disk.sh, and slowWrite the duration of a write on a disk that is only slow.
+	hangLimit, slowWrite = 60 * time.Second, 40 * time.Second
 	// restartPause is for events that stop all members.
 	restartPause = 3 * time.Minute
 )
@@ -37,6 +40,9 @@ func TestPostgreSQLKeepsEachConfirmedRow(t *testing.T) {
 		{"power-primary", func() { p.losePower(primary) }, failoverPause},
 		{"power-standby", func() { p.losePower(standby) }, failoverPause},
 		{"partition", p.isolatePrimary, failoverPause},
+		{"slow-disk", p.slowDownDisk, slowWrite + noPause},
+		{"hung-disk-primary", func() { p.hangDisk(primary) }, hangLimit + failoverPause},
+		{"hung-disk-standby", func() { p.hangDisk(standby) }, hangLimit + failoverPause},
 		{"drain-primary", func() { p.maintain(primary) }, switchoverPause},
 		{"drain-standby", func() { p.maintain(standby) }, switchoverPause},
 		{"drain-replica", func() { p.maintain(replica) }, noPause},
@@ -55,7 +61,7 @@ func (p *postgres) checkLogins() {
 	}
 }
 
-// checkStaleLock checks the repair of Patroni in the Dockerfile. In a real partition, the outcome depends on a race.
+// checkStaleLock checks that the Patroni of the image does not overwrite the lock of another member. In a real partition, the outcome depends on a race.
 func (p *postgres) checkStaleLock() {
 	run := "ctl exec -i " + p.taskOn(p.admin, "pg_db") + " python3 - <" + p.Share(p.admin, "testdata/stale_lock.py")
 	p.do(run, "renews its own lock: True", "takes the lock of its successor: False")
@@ -84,12 +90,15 @@ func (p *postgres) restore() {
 	p.do(psql + "'DROP TABLE precious'")
 	p.do("ctl volume backup create pg_db-2") // the latest backup has the damage
 
-	steps := strings.Replace(p.code("run the block as a whole", "ctl volume restore=yes | ctl volume restore"), "backup=ID", "backup="+backup, 1)
-	p.MustExit(p.admin, strings.Replace(steps, "backup="+backup, "backup=typo", 1), 1, "pg_db-2 has no backup typo")
+	steps := p.code("run the block as a whole")
+	p.MustExit(p.admin, steps, 1, "pg_restored") // without a download
+	p.typed("Download the backup", "ID="+backup)
+	p.MustExit(p.admin, strings.Replace(steps, "restored=pg_db-2", "restored=pg_db-1", 1), 1, "pg_restored is not on the host of pg_db-1")
 	p.do("ctl service ls --filter name=pg_db", "3/3")
 	// The first run ends between the removal of a pin and that of its volume.
 	stopped := p.do(strings.NewReplacer("pg_db=0", "pg_db=0; date +stopped@%s", "ctl volume rm", "exit; :").Replace(steps))
 	p.do(steps)
+	p.MustExit(p.admin, steps, 1, "pg_restored") // a run too many must not empty the members
 	_, stopped, _ = strings.Cut(stopped, "stopped@")
 	seconds, err := strconv.ParseInt(strings.Fields(stopped)[0], 10, 64)
 	p.check(err)
@@ -139,6 +148,37 @@ func (p *postgres) isolatePrimary() {
 	p.check(p.Lab.Isolate(p.Ctx, p.Hosts[host]))
 	p.awaitWritesAfter(time.Now().Add(45 * time.Second))
 	p.check(p.Lab.Heal(p.Ctx))
+}
+
+// slowDownDisk lets two writes on the host of the primary take long. Together they exceed hangLimit, but no member may stop.
+func (p *postgres) slowDownDisk() {
+	before, tasks := p.tasksByRole()[primary], p.taskIDs(members)
+	h := p.Hosts[p.target(p.hostOf(before))]
+	for range 2 {
+		p.check(h.StallDisk())
+		wait.Sleep(p.Ctx, slowWrite) // the duration of the fault
+		p.check(h.ReleaseDisk())
+		p.awaitWrites()
+	}
+	if after := p.tasksByRole()[primary]; after != before {
+		p.Errorf("the primary is %s, want still %s", after, before)
+	}
+	if after := p.taskIDs(members); after != tasks {
+		p.Errorf("the members have the tasks %q, want still %q", after, tasks)
+	}
+}
+
+// hangDisk freezes the disk of a member until the other two have continued without it. The member must not return as the primary.
+func (p *postgres) hangDisk(role string) {
+	task := p.tasksByRole()[role]
+	h := p.Hosts[p.target(p.hostOf(task))]
+	p.check(h.StallDisk())
+	p.awaitWrites()
+	p.check(h.ReleaseDisk())
+	p.awaitComplete()
+	if p.tasksByRole()[primary] == task {
+		p.Errorf("the primary is %s, want a member whose disk has not hung", task)
+	}
 }
 
 // maintain drains and reboots the host of a member.

@@ -12,18 +12,19 @@ def member(name):
 
 
 def read_own_lock(dcs, name):
-    while getattr(dcs.get_cluster().leader, "name", None) != name:
+    while getattr((view := dcs.get_cluster()).leader, "name", None) != name:
         time.sleep(0.05)  # the view follows a watch
+    return view
 
 
 previous, successor = member("previous"), member("successor")
 assert previous.attempt_to_acquire_leader()
-read_own_lock(previous, "previous")
+view = read_own_lock(previous, "previous")
 previous._lease = None  # as after a restart of Patroni
-print("renews its own lock:", previous.update_leader(None))
+print("renews its own lock:", previous.update_leader(view, None))
 
-read_own_lock(previous, "previous")
+view = read_own_lock(previous, "previous")
 previous._client.call_rpc("/kv/lease/revoke", {"ID": previous._lease})  # as after a partition
 assert successor.attempt_to_acquire_leader()
-print("takes the lock of its successor:", previous.update_leader(None))
+print("takes the lock of its successor:", previous.update_leader(view, None))
 successor.delete_cluster()
