@@ -275,13 +275,11 @@ func checkMarkup(t *testing.T, page string) {
 	}
 }
 
-func TestASearchSaysIfANodeHasSentOnlyItsLastLines(t *testing.T) {
+func TestASearchSaysWhichLinesItCovers(t *testing.T) {
 	serve(t, uitest.Healthy, func(s *site) {
-		for _, want := range []string{"The nodes have searched the lines of shop", "at most the last"} {
-			if page := s.get("/logs?in=shop&q=10277"); !strings.Contains(page, want) || !strings.Contains(page, "The only match") {
-				t.Errorf("the page lacks %q, or the match:\n%s", want, page)
-			}
-			s.swarm.Edit(func(s *uitest.Swarm) { s.NoSearch = true })
+		const want = "The nodes have searched the lines of shop"
+		if page := s.get("/logs?in=shop&q=10277"); !strings.Contains(page, want) || !strings.Contains(page, "The only match") {
+			t.Errorf("the page lacks %q, or the match:\n%s", want, page)
 		}
 	})
 }

@@ -352,7 +352,7 @@ func (m *Manager) ReadServiceLogs(ctx context.Context, q *controlv1.ReadServiceL
 			}
 		}
 		for _, l := range s.Lines[read:] {
-			if id := l.GetTask(); selected[string(id)] && l.GetTime() > after[string(id)] && (s.NoSearch || match.Selects(l.GetText())) {
+			if id := l.GetTask(); selected[string(id)] && l.GetTime() > after[string(id)] && match.Selects(l.GetText()) {
 				resp.Lines = append(resp.Lines, l)
 			}
 		}

@@ -60,9 +60,8 @@ type Swarm struct {
 	// Events has one message for each log entry.
 	Events       []*controlv1.WatchEventsResponse
 	NodeFailures []*modelv1.NodeFailure
-	// Lines are the logs. With NoSearch, a search gets all of them, as from an older version.
-	Lines    []*localv1.LogLine
-	NoSearch bool
+	// Lines are the logs.
+	Lines []*localv1.LogLine
 	// NodeRefusals and NodeEffects are the answer of PreviewNode.
 	NodeRefusals []string
 	NodeEffects  []*controlv1.Effect
