@@ -91,3 +91,12 @@ func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedDryRun(t *testing.T)
 		}
 	}
 }
+
+func TestADeploymentChangesNothingBelowTheFloor(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	s.swarm.Cluster.FeatureLevel.Level = 5
+	s.write("shop.yml", "services: {web: {image: nginx}}\n") // its network comes before the service
+	check(t, s.run("deploy", "shop", "-d", "--prune"), 1, "", "this swarm is at feature level 5")
+	s.wantNoChange()
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -38,6 +39,10 @@ type deployment struct {
 func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn, onlyShows bool) (*deployment, error) {
 	files, err := load(ctx, c, api.Streams(), c.Args().First())
 	if err != nil {
+		return nil, err
+	}
+	// Managers below the floor would carry out the first steps, such as --prune, before a service is refused.
+	if err := conn.NeedFeatureLevel(ctx, api, "a deployment", featurelevel.Floor); err != nil {
 		return nil, err
 	}
 	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows}
