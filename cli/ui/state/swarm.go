@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -49,6 +50,8 @@ type Swarm struct {
 	// Now is the time of the last answer. AsOf is the time of the state: earlier than Now without a leader. Both are 0
 	// if no manager has ever answered.
 	Now, AsOf int64
+	// BelowFloor is true if the swarm waits for an operator to raise its feature level. Its nodes and tasks are then out of date.
+	BelowFloor bool
 	// Lease is the time after which the tasks of a silent node are replaced.
 	Lease time.Duration
 	// RootRotation is the rotation of the root CA that is in progress, or nil. It can be as old as listsPause.
@@ -120,7 +123,7 @@ func newSwarm(f *facts) *Swarm {
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
 		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
 		RootRotation: f.rotation, Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
-		FloatingAddresses: f.cluster.GetFloatingAddresses(),
+		FloatingAddresses: f.cluster.GetFloatingAddresses(), BelowFloor: f.cluster != nil && f.cluster.GetFeatureLevel() < featurelevel.Floor,
 	}
 	s.addNodes(f)
 	s.addServices(f)

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/cli/ui/uitest"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -129,6 +130,13 @@ var swarms = []struct {
 	}), "m2 does not answer.", "The other managers do not reach its manager, but its tasks run."},
 	{"an agent that changes its manager", shop(func(s *uitest.Swarm) { s.Lose("w01", 3*time.Second) }), running, nothing},
 	{"a silent worker", shop(func(s *uitest.Swarm) { s.Lose("w01", 4*time.Second) }), "w01 does not answer.", lease},
+	{"a worker below the floor", shop(func(s *uitest.Swarm) {
+		s.Lose("w01", 9*time.Second)
+		s.Node("w01").Node.Description.FeatureLevel = featurelevel.Floor - 1
+	}), "w01 does not answer.", "Its tasks are not replaced until you upgrade or remove the node. " +
+		"w01: the managers refuse its version 1.0, and cannot see or change its containers. Next, on that host: sh install.sh."},
+	{"a swarm below the floor", shop(func(s *uitest.Swarm) { s.FeatureLevel = featurelevel.Floor - 1 }), "The feature level of the swarm is too low for this version.",
+		"Nodes and tasks can be out of date, and exclusive services can have stopped. Run ctl info on the host of a manager."},
 	{"a recovery", uitest.Down, "m1 is down.", "3 of its 5 tasks are running again on other nodes. shop_orders-db.1 and shop_web.10 follow by themselves."},
 	{"a recovery without room", func() *uitest.Swarm {
 		s := uitest.Down()

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/floatingspec"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -98,6 +99,9 @@ func worst(s *state.Swarm) Lines {
 		return Lines{Level: Alert, First: "No manager answers.", Second: noAnswer(s.Failures)}
 	case s.Contact == state.NoLeader:
 		return Lines{Level: Alert, First: "The swarm has no leader.", Second: noLeader(len(s.Voters()))}
+	case s.BelowFloor:
+		return Lines{Level: Alert, First: "The feature level of the swarm is too low for this version.",
+			Second: "Nodes and tasks can be out of date, and exclusive services can have stopped. Run ctl info on the host of a manager."}
 	case len(missed) > 0:
 		return lostNodes(s, missed, len(troubled))
 	case slices.ContainsFunc(troubled, func(svc *state.Service) bool { return !svc.ServesWhilePaused() }):
@@ -200,6 +204,8 @@ func aftermath(s *state.Swarm, n *state.Node) string {
 	switch {
 	case status.GetState() == modelv1.NodeState_NODE_STATE_READY && s.Since(since) > s.Lease:
 		return "The other managers do not reach its manager, but its tasks run."
+	case featurelevel.HasOlderAgent(n.GetNode(), featurelevel.Floor):
+		return "Its tasks are not replaced until you upgrade or remove the node."
 	case status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING:
 		return fmt.Sprintf("Its daemon is restarting. If it does not return within %s, its tasks start on other nodes.", Age(clusterspec.RestartLease))
 	}

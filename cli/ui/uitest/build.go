@@ -17,7 +17,7 @@ const day = 24 * time.Hour
 // New returns a swarm of ready nodes without services. The managers are m1 and so on, and the last of them leads. The
 // workers are w01 and so on.
 func New(managers, workers int) *Swarm {
-	s := &Swarm{Findings: map[string][]*controlv1.Finding{}, Calls: map[string]int{}, changed: make(chan struct{})}
+	s := &Swarm{FeatureLevel: featurelevel.Floor, Findings: map[string][]*controlv1.Finding{}, Calls: map[string]int{}, changed: make(chan struct{})}
 	for i := 1; i <= managers; i++ {
 		name := fmt.Sprint("m", i)
 		n := s.AddNode(name)

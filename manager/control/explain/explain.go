@@ -17,6 +17,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -73,6 +74,10 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	}
 	e := &explainer{snap: snap, preview: reconcile.NewPreview(snap)}
 	resp := &controlv1.ExplainResponse{LogTimeAhead: display.LogTimeAhead(snap)}
+	if level := snap.FeatureLevel(); level < featurelevel.Floor {
+		waits := rpc.RefuseBelowFloor(level)
+		e.add(rankStopped, waits.Error(), "ctl info", "while the swarm waits, nodes and tasks are out of date, and exclusive services stop", rpc.HintOf(waits))
+	}
 	switch {
 	case svc != nil:
 		resp.Object = "service " + svc.GetSpec().GetName()

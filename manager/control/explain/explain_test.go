@@ -365,3 +365,11 @@ func TestExplainAsksNoNodeWithoutAQuorum(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestASwarmBelowTheFloorDoesNotClaimThatAllIsWell(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.Task(100, w.Create(web()), 1, 1, taskstate.Running)
+	w.ReopenBelowFloor(featurelevel.Floor - 1)
+	w.wantAnswer("web", "this swarm is at feature level 5", "exclusive services stop", "--feature-level latest")
+}
