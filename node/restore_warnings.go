@@ -24,7 +24,7 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	}
 	for node := range snap.Nodes() {
 		if featurelevel.HasOlderAgent(node, featurelevel.Floor) {
-			warnings = append(warnings, `the backup has nodes with a version before `+featurelevel.FloorVersion+`, whose tasks are not replaced: `+
+			warnings = append(warnings, `the backup has nodes with a version before `+featurelevel.FloorVersion+`, whose tasks are not replaced, and for which new tasks wait: `+
 				`install this version on their hosts, and remove the lost ones with "ctl node rm --force"`)
 			break
 		}

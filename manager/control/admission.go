@@ -93,6 +93,7 @@ var admissionSteps = []struct {
 	{(*admission).checkAgainstOld, newSettings},
 	{(*admission).inherit, newSettings},
 	{(*admission).checkMinimum, newSettings},
+	{(*admission).checkSurplusCanStop, newSettings},
 	{(*admission).chooseUserns, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
 	{(*admission).keepPortLimits, newSettings},

@@ -18,8 +18,11 @@ func isRefused(n *modelv1.Node) bool {
 }
 
 // checkTasksCanStop returns an error if a service has a task on a refused node. After a removal, that container would keep running,
-// also beside a new service with the same name.
+// also beside a new service with the same name. The container of an exclusive service stops when its lease ends.
 func checkTasksCanStop(snap *store.Snapshot, service id.ID) error {
+	if snap.Service(service).GetSpec().GetExclusive() {
+		return nil
+	}
 	for t := range snap.TasksByService(service) {
 		if n := snap.Node(t.Node); !t.Terminal() && isRefused(n) {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s cannot be stopped: the managers refuse its node %s, which has the version %s",
@@ -28,4 +31,12 @@ func checkTasksCanStop(snap *store.Snapshot, service id.ID) error {
 		}
 	}
 	return nil
+}
+
+// checkSurplusCanStop refuses fewer replicas while a task is on a refused node. Operators scale to 0 to be sure that nothing runs.
+func (a *admission) checkSurplusCanStop() error {
+	if a.spec.GetReplicated().GetReplicas() >= a.old.GetSpec().GetReplicated().GetReplicas() {
+		return nil
+	}
+	return checkTasksCanStop(a.tx.Snapshot, id.Of(a.svc.GetId()))
 }

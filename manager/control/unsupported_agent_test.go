@@ -49,3 +49,29 @@ func TestAServiceWithATaskOnARefusedNodeCannotBeRemoved(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAServiceWithATaskOnARefusedNodeCanGrowButNotShrink(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 2)
+	w.Task(100, w.Create(web()), 1, 2, taskstate.Running)
+	scale := func(replicas uint64) error {
+		return w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = replicas })
+	}
+	w.refuse(2, modelv1.NodeState_NODE_STATE_UNKNOWN)
+	w.WantRefusal(scale(0), errdefs.IsFailedPrecondition, "the managers refuse its node old", "ctl node rm --force")
+	if err := scale(9); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAnExclusiveServiceOnARefusedNodeCanBeRemoved(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 2)
+	req := web()
+	req.Spec.Exclusive = true
+	w.Task(100, w.Create(req), 1, 2, taskstate.Running)
+	w.refuse(2, modelv1.NodeState_NODE_STATE_UNKNOWN)
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"}); err != nil {
+		t.Error(err)
+	}
+}
