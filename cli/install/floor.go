@@ -3,6 +3,8 @@ package install
 import (
 	"context"
 	"fmt"
+	"os/exec"
+	"strconv"
 	"strings"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -48,4 +50,21 @@ func checkFloor(swarm *controlv1.GetClusterResponse) error {
 			"upgrade or remove these nodes first; with --force, their exclusive services stop, and the swarm cannot change their other containers")
 	}
 	return nil
+}
+
+// levelOf returns the highest feature level of another ctl, or 0 if it does not run. Its installation then reports why.
+func levelOf(ctx context.Context, program string) uint32 {
+	out, _ := exec.CommandContext(ctx, program, "version", "--format", "{{.Client.FeatureLevel}}").Output()
+	level, _ := strconv.ParseUint(strings.TrimSpace(string(out)), 10, 32)
+	return uint32(level)
+}
+
+// checkWayBack returns an error if a manager that supports only the level previous could not read the log of the swarm.
+func checkWayBack(swarm *controlv1.GetClusterResponse, previous uint32) error {
+	level := swarm.GetCluster().GetFeatureLevel()
+	if previous == 0 || previous >= level {
+		return nil
+	}
+	return iostreams.WithHint(fmt.Errorf("install: the previous version supports feature level %d, and the swarm is at level %d; this host is unchanged", previous, level),
+		`that version cannot run this manager; to go back with a backup from before the upgrade, repeat the command with --force on each host, and run "ctl swarm restore"`)
 }

@@ -1,6 +1,9 @@
 package install
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -30,5 +33,23 @@ func TestAManagerIsNotUpgradedPastAnOlderSwarmOrNode(t *testing.T) {
 		if err := checkFloor(tt.swarm); (err != nil) != (tt.want != "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tt.want)
 		}
+	}
+}
+
+func TestAManagerDoesNotGoBackToAVersionThatCannotReadItsLog(t *testing.T) {
+	// Not parallel: a fork in another test could keep the script open for writing.
+	program := filepath.Join(t.TempDir(), "ctl")
+	if err := os.WriteFile(program, []byte("#!/bin/sh\necho 6\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	at := func(level uint32) *controlv1.GetClusterResponse {
+		return &controlv1.GetClusterResponse{Cluster: &modelv1.Cluster{FeatureLevel: level}}
+	}
+	previous := levelOf(t.Context(), program)
+	if err := checkWayBack(at(7), previous); err == nil || !strings.Contains(err.Error(), "supports feature level 6, and the swarm is at level 7") {
+		t.Errorf("after the rise: got %v, want a refusal", err)
+	}
+	if err := errors.Join(checkWayBack(at(6), previous), checkWayBack(nil, previous), checkWayBack(at(7), levelOf(t.Context(), program+"-missing"))); err != nil {
+		t.Errorf("before the rise, on a worker, or without a previous version: %v", err)
 	}
 }

@@ -57,17 +57,18 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; unless it is disabled, it starts with the host"},
 			&cli.BoolFlag{Name: "previous", Usage: "go back to the version before the last upgrade"},
-			&cli.BoolFlag{Name: "force", Usage: "upgrade a manager although its swarm or one of the nodes is older than the previous release"},
+			&cli.BoolFlag{Name: "force", Usage: "install on a manager although the swarm or a node is too old for this version, or the swarm is too new for --previous"},
 			&cli.BoolFlag{Name: goingBackFlag, Hidden: true},
 		},
 		Action: func(c *cli.Context) error {
 			if err := checkHost(c); err != nil {
 				return err
 			}
+			o := options{noStart: c.Bool("no-start"), goingBack: c.Bool(goingBackFlag), force: c.Bool("force")}
 			if c.Bool("previous") {
-				return goBack(c.Context, s, c.Bool("no-start"))
+				return goBack(c.Context, s, o)
 			}
-			return install(c.Context, s, app(), options{noStart: c.Bool("no-start"), goingBack: c.Bool(goingBackFlag), force: c.Bool("force")})
+			return install(c.Context, s, app(), o)
 		},
 	}
 }
@@ -259,9 +260,14 @@ func filesOf(s *iostreams.Streams, app *cli.App, prefix installdir.Prefix) ([]fi
 }
 
 // goBack lets the previous program install itself, because only it has its unit and its runtime.
-func goBack(ctx context.Context, s *iostreams.Streams, noStart bool) error {
+func goBack(ctx context.Context, s *iostreams.Streams, o options) error {
 	previous := installdir.Find().Previous()
-	cmd := exec.CommandContext(ctx, previous, "install", "--"+goingBackFlag, fmt.Sprintf("--no-start=%t", noStart))
+	if !o.force {
+		if err := checkWayBack(askSwarm(ctx), levelOf(ctx, previous)); err != nil {
+			return err
+		}
+	}
+	cmd := exec.CommandContext(ctx, previous, "install", "--"+goingBackFlag, fmt.Sprintf("--no-start=%t", o.noStart))
 	cmd.Stdout, cmd.Stderr = s.Out, s.Err
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
