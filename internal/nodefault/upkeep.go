@@ -56,13 +56,17 @@ var upkeepRows = []*Row{
 		Meaning: "The managers refuse the agent, because it is older than the previous release. Its containers can still run, so the node does not become down.",
 		applies: isTooOld,
 		describe: func(in Input) Details {
+			command := "sh install.sh"
+			if in.Manager != nil { // it is cut off, so it has missed the rise of the level
+				command += " --force"
+			}
 			return Details{
 				Text: fmt.Sprintf("the managers refuse its version %s, and cannot see or change its containers", in.Node.GetDescription().GetVersion()),
 				Evidence: []string{
 					"only the containers of exclusive services stop there; install the managers' version on its host",
 					"if the host is gone for good, remove the node: ctl node rm --force " + in.Ref,
 				},
-				Command: "sh install.sh", OnHost: true,
+				Command: command, OnHost: true,
 			}
 		},
 	},

@@ -54,7 +54,8 @@ func CheckLevel(need featurelevel.Need, read func() (uint32, error)) error {
 	case err != nil:
 		return err
 	case has < featurelevel.Floor:
-		return RefuseBelowFloor(max(has, 1)) // the first managers report no level
+		err := RefuseBelowFloor(max(has, 1)) // the first managers report no level
+		return Refuse(err, "if the managers have an older version, use their ctl; otherwise, "+HintOf(err))
 	case has < need.Level:
 		return RefuseLevel(need.Title+" needs", need.Level, has)
 	}

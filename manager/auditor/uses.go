@@ -85,6 +85,9 @@ func unrecordedHint(err error) string {
 	if errdefs.IsResourceExhausted(err) {
 		return `if the leader's disk is full, free some space on its host, where "ctl explain" shows what fills it; then repeat the command`
 	}
+	if hint := rpc.HintOf(err); hint != "" && errdefs.IsFailedPrecondition(err) { // the leader refuses all changes
+		return hint
+	}
 	return "repeat the command when the swarm has a leader"
 }
 

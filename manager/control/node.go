@@ -413,8 +413,11 @@ func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNo
 		return nil, nil
 	}
 	if !msg.GetForce() {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is not down and can't be removed", ref),
-			"run \"ctl swarm leave\" on it first, or use --force; if its host is dead, wait until it is Down")
+		hint := "run \"ctl swarm leave\" on it first, or use --force; if its host is dead, wait until it is Down"
+		if isRefused(n) {
+			hint = "its version is too old, so it never becomes Down; if its host is gone for good, use --force"
+		}
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is not down and can't be removed", ref), hint)
 	}
 	if snap.CountByNode(x) > 0 {
 		warnings = append(warnings, fmt.Sprintf("node %s was not down: its tasks are replaced now, and its old containers may keep running", ref))

@@ -75,3 +75,11 @@ func TestAnExclusiveServiceOnARefusedNodeCanBeRemoved(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestTheRemovalOfARefusedNodeDoesNotAdviseWaiting(t *testing.T) {
+	t.Parallel()
+	w := goneWorld(t)
+	w.refuse(4, modelv1.NodeState_NODE_STATE_UNKNOWN)
+	_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "old"})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "is not down", "never becomes Down")
+}

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -39,6 +40,9 @@ func (s *sessions) sendDial(r *dispatchv1.DialRequest) bool {
 func (s *Server) ForwardDial(r *dispatchv1.DialRequest) error {
 	agg, _ := s.currentAggregator()
 	if agg == nil {
+		if level := s.cfg.Store.Snapshot().FeatureLevel(); level < featurelevel.Floor {
+			return rpc.Errorf(errdefs.ErrUnavailable, `the managers serve no node while the swarm is at feature level %d; see "ctl info"`, level)
+		}
 		return rpc.Errorf(errdefs.ErrUnavailable, "this manager is not the leader")
 	}
 	return agg.forwardDial(r)

@@ -101,6 +101,9 @@ func (s *swarm) checkWaiting(host string) {
 	for _, change := range []string{"ctl service scale --detach spread=1", "ctl node update --label-add a=b w1"} {
 		s.awaitOutput(host, change, s.waitingText(), "ctl install --previous", raiseLevel)
 	}
+	s.awaitOutput(host, "ctl explain", "The feature level of the swarm is too low")
+	s.awaitOutput(host, "ctl exec spread.1 true", raiseLevel)
+	s.awaitOutput(host, "ctl service logs spread.1", "the managers serve no node while the swarm is at feature level")
 	s.mustRun(s.member(host), "umask 077; echo a-long-enough-passphrase >/tmp/passphrase && ctl swarm backup --passphrase-file /tmp/passphrase /tmp/swarm.backup")
 }
 
