@@ -99,4 +99,5 @@ func TestADeploymentChangesNothingBelowTheFloor(t *testing.T) {
 	s.write("shop.yml", "services: {web: {image: nginx}}\n") // its network comes before the service
 	check(t, s.run("deploy", "shop", "-d", "--prune"), 1, "", "this swarm is at feature level 5")
 	s.wantNoChange()
+	check(t, s.run("diff", "shop"), 0, "+ service shop_web", "")
 }

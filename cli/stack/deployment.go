@@ -41,9 +41,10 @@ func newDeployment(ctx context.Context, c *cli.Context, api *conn.Conn, onlyShow
 	if err != nil {
 		return nil, err
 	}
-	// Managers below the floor would carry out the first steps, such as --prune, before a service is refused.
-	if err := conn.NeedFeatureLevel(ctx, api, "a deployment", featurelevel.Floor); err != nil {
-		return nil, err
+	if !onlyShows { // managers below the floor would carry out the first steps, such as --prune, before a service is refused
+		if err := conn.NeedFeatureLevel(ctx, api, "a deployment", featurelevel.Floor); err != nil {
+			return nil, err
+		}
 	}
 	d := &deployment{source: files, c: c, api: api, images: resolver.New(api), onlyShows: onlyShows}
 	if d.have, err = readState(ctx, api, d.Stack); err != nil {
