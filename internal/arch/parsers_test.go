@@ -65,6 +65,7 @@ var unfuzzed = map[string]string{
 	"cli/volume/backup":                  "reads the result of a job with encoding/json",
 	"cli/login":                          "reads one string with encoding/json, and passes tokens to package claims",
 	"manager/login/logintest":            "used only by tests",
+	"cli/install":                        "reads one number from the previous ctl of the host, which only root can replace",
 	"cli/lab/keeper":                     "reads the messages between ctl and its own keeper, which only root can send",
 	"cli/node":                           "displays certificates from a manager, and makes no decision with them",
 	"internal/clusterspec":               "passes the value of a flag to time.ParseDuration, and the managers check the result",
