@@ -128,3 +128,8 @@ func TestTheEnvFileBesideAnIncludedFileIsMeasured(t *testing.T) {
 		t.Errorf("error %v, want %s", err, want)
 	}
 }
+
+func TestOneFileCanHaveAllKeysAndValuesOfAStack(t *testing.T) {
+	t.Parallel()
+	project(t, map[string]string{"s.yml": oneService + "x-a: [" + strings.Repeat("0,", 249_990) + "]"})
+}

@@ -45,8 +45,7 @@ type Options struct {
 type File struct {
 	details   types.ConfigDetails
 	documents []document
-	// others contains the documents of the files that the stack files include or extend, also through other files.
-	others []document
+	outline
 	// envWarnings are about the file .env, and envBudget is what it uses of the limits.
 	envWarnings []string
 	envBudget   budget
@@ -107,7 +106,7 @@ func (f *File) addAll(o Options) (err error) {
 		return err
 	}
 	f.documents = slices.Concat(documents...)
-	if f.others, err = f.measure(f.details.Environment, false); err != nil {
+	if f.outline, err = f.measure(f.details.Environment, false); err != nil {
 		return err
 	}
 	for i, file := range f.details.ConfigFiles {
@@ -128,7 +127,7 @@ var discardLogs = sync.OnceFunc(func() { logrus.SetOutput(io.Discard) })
 // error.
 func (f *File) Project(ctx context.Context) (project *types.Project, err error) {
 	defer f.recoverPanic(&err)
-	if err := f.checkVariables(); err != nil {
+	if err := f.checkValues(); err != nil {
 		return nil, err
 	}
 	project, err = f.load(ctx)
@@ -149,15 +148,22 @@ func (f *File) Project(ctx context.Context) (project *types.Project, err error) 
 	return project, fault
 }
 
+// checkValues returns the errors that depend on the values of variables.
+func (f *File) checkValues() error {
+	if err := f.checkVariables(); err != nil {
+		return err
+	}
+	return errors.Join(f.checkChoices(), f.checkAccess())
+}
+
 // load does the work of loader.LoadWithContext, which cannot be used: it takes labels, variables and options whose names begin
 // with "x-" for extensions, and replaces them by one with the name "#extensions".
 func (f *File) load(ctx context.Context) (*types.Project, error) {
 	details := f.copyDetails()
-	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, withOneLetterVolumes)
+	model, err := f.loadModel(ctx, details, false)
 	if err != nil {
 		return nil, err
 	}
-	delete(model, "name")
 	groupExtensions(model, reflect.TypeFor[types.Project]())
 	project := &types.Project{Name: projectName, WorkingDir: details.WorkingDir, Environment: details.Environment}
 	if err := loader.Transform(model, project); err != nil {
@@ -166,27 +172,38 @@ func (f *File) load(ctx context.Context) (*types.Project, error) {
 	return project.WithServicesLabelsResolved(false)
 }
 
+// loadModel returns the merged files, which must have this outline.
+func (o outline) loadModel(ctx context.Context, details types.ConfigDetails, keepVariables bool) (map[string]any, error) {
+	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, withOneLetterVolumes, func(o *loader.Options) {
+		o.SkipInterpolation, o.SkipValidation = keepVariables, keepVariables // its schema refuses variables in settings with fixed values
+		o.MaxNodeVisits = maxValues
+	})
+	if err != nil {
+		return nil, err
+	}
+	delete(model, "name") // Docker refuses it in stack files
+	o.dropReplacedPorts(model)
+	return model, nil
+}
+
 // Merged returns the merged files as YAML that can be deployed: it writes a dollar sign of a value as "$$". With
 // variables set, it does not replace the variables.
 func (f *File) Merged(ctx context.Context, variables bool) (text []byte, err error) {
 	defer f.recoverPanic(&err)
-	details := f.copyDetails()
+	details, outline := f.copyDetails(), f.outline
 	if variables {
 		details.Environment = types.Mapping{}
-		_, err = f.measure(details.Environment, true) // the paths of other files can be different ones
+		outline, err = f.measure(details.Environment, true) // the paths of other files can be different ones
 	} else {
-		err = f.checkVariables()
+		err = f.checkValues()
 	}
 	if err != nil {
 		return nil, err
 	}
-	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, withOneLetterVolumes, func(o *loader.Options) {
-		o.SkipInterpolation, o.SkipValidation = variables, variables // its schema refuses variables in settings with fixed values
-	})
+	model, err := outline.loadModel(ctx, details, variables)
 	if err != nil {
 		return nil, f.locate(err)
 	}
-	delete(model, "name") // Docker refuses it in stack files
 	delete(model, "version")
 	dropAnchorHolders(model)
 	hideData(model)

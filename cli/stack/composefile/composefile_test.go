@@ -390,17 +390,6 @@ func TestFaultsOfOtherFilesAreErrors(t *testing.T) {
 	}
 }
 
-func TestAMistypedVolumeOptionIsAWarning(t *testing.T) {
-	t.Parallel()
-	f, err := read(t, map[string]string{"shop.yml": "services:\n  web:\n    image: x\n    volumes:\n      - data:/a:ro,z\n      - data:/b:r0\n      - /c\n      - {type: tmpfs, target: /d}\n  db: {image: y}\n"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if w := f.Warnings(); len(w) != 1 || !strings.HasSuffix(w[0], "shop.yml: line 6: the volume option r0 does not exist, so it has no effect") {
-		t.Errorf("warnings %q, want one about r0", w)
-	}
-}
-
 func TestHostPathsThatASwarmDoesNotCreateAreNamed(t *testing.T) {
 	t.Parallel()
 	f, err := read(t, map[string]string{"shop.yml": `services:

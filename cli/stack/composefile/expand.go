@@ -3,6 +3,7 @@ package composefile
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/template"
 	"go.yaml.in/yaml/v4"
@@ -17,6 +18,8 @@ type expansion struct {
 	file string
 	// lookup returns the variables. If it is nil, they are not replaced.
 	lookup template.Mapping
+	// written receives the original text of each copy that had a dollar sign.
+	written map[*yaml.Node]string
 	// parents are the lists and mappings above the present node.
 	parents []*yaml.Node
 }
@@ -32,7 +35,10 @@ func (e *expansion) expand(n *yaml.Node) (*yaml.Node, error) {
 	out := &yaml.Node{Kind: n.Kind, Line: at.Line}
 	e.values++
 	if n.Kind == yaml.ScalarNode {
-		out.Value = e.text(n)
+		out.Tag, out.Value = n.ShortTag(), e.text(n)
+		if e.lookup != nil && strings.Contains(n.Value, "$") {
+			e.written[out] = n.Value
+		}
 	}
 	switch {
 	case len(e.parents) > maxDepth:

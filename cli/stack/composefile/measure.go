@@ -17,19 +17,45 @@ type measurement struct {
 	budget
 	// keepVariables reports that the variables in stack files are not replaced.
 	keepVariables bool
-	// others contains the documents of the files that are included or extended, and seen their paths.
-	others []document
-	seen   map[string]bool
+	outline
+	// seen contains the paths of the files that are included or extended.
+	seen map[string]bool
 	// including contains the files, and extending the files and names of the services, that lead to the present node.
 	including map[string]bool
 	extending map[[2]string]bool
 }
 
-// A service is the expanded definition of a service in one document.
-type service struct {
+// An outline has what the merged project of compose-go does not show: which document says what, and with which variables.
+type outline struct {
+	// others contains the documents of the files that are included or extended.
+	others []document
+	// layers contains the definitions of each service, with those that it extends, in the order in which they are merged.
+	layers  map[string][]definition
+	volumes []definition
+	// written contains the original text of each value that had a dollar sign.
+	written map[*yaml.Node]string
+}
+
+// A definition is the expanded text of a service or a volume in one document.
+type definition struct {
 	scope
-	file string
-	node *yaml.Node
+	file, name string
+	node       *yaml.Node
+}
+
+// definitions returns the definitions in one section of an expanded document, in their order.
+func definitions(in scope, file string, section *yaml.Node) (all []definition) {
+	if section != nil && section.Kind == yaml.MappingNode {
+		for i := 0; i < len(section.Content); i += 2 {
+			all = append(all, definition{in, file, section.Content[i].Value, section.Content[i+1]})
+		}
+	}
+	return all
+}
+
+// A service is the definition of a service.
+type service struct {
+	definition
 	// neighbours are the services that it can extend without naming a file.
 	neighbours services
 }
@@ -43,14 +69,14 @@ func (s services) add(more services) {
 	}
 }
 
-// measure returns an error if the stack exceeds a limit with these variables. It also returns the documents of the files
-// that the stack files include or extend.
-func (f *File) measure(env types.Mapping, keepVariables bool) (others []document, err error) {
+// measure returns the outline of the stack with these variables, or an error if the stack exceeds a limit.
+func (f *File) measure(env types.Mapping, keepVariables bool) (outline, error) {
 	m := &measurement{budget: f.envBudget, keepVariables: keepVariables,
-		seen: make(map[string]bool), including: make(map[string]bool), extending: make(map[[2]string]bool)}
+		outline: outline{layers: make(map[string][]definition), written: make(map[*yaml.Node]string)},
+		seen:    make(map[string]bool), including: make(map[string]bool), extending: make(map[[2]string]bool)}
 	lookup := withVariables(withVariables(noVariables, map[string]string{consts.ComposeProjectName: projectName}), env)
-	_, err = m.project(scope{f.details.WorkingDir, f.details.WorkingDir, lookup}, f.documents)
-	return m.others, err
+	_, err := m.project(scope{f.details.WorkingDir, f.details.WorkingDir, lookup}, f.documents)
+	return m.outline, err
 }
 
 // project measures documents that are merged, and returns their services with the included ones.
@@ -66,11 +92,12 @@ func (m *measurement) project(in scope, documents []document) (services, error) 
 			known.add(included)
 		}
 		for _, s := range known.define(in, file, root) {
-			if err := m.service(s); err != nil {
+			if err := m.service(s.name, s); err != nil {
 				return err
 			}
 		}
 		all.add(known)
+		m.volumes = append(m.volumes, definitions(in, file, setting(root, "volumes"))...)
 		return nil
 	})
 	return all, err
@@ -83,7 +110,7 @@ func (m *measurement) expandEach(in scope, documents []document, do func(file st
 		return fmt.Errorf("%s: more than %d files and YAML documents are merged", Place{File: d.file, Line: d.root.Line}, maxMerged)
 	}
 	for _, d := range documents {
-		e := expansion{budget: &m.budget, file: d.file}
+		e := expansion{budget: &m.budget, file: d.file, written: m.written}
 		if !m.keepVariables {
 			e.lookup = in.lookup
 		}
@@ -101,18 +128,16 @@ func (m *measurement) expandEach(in scope, documents []document, do func(file st
 // define adds the services of an expanded document, and returns them in its order. compose-go treats jobs alike.
 func (s services) define(in scope, file string, root *yaml.Node) (defined []service) {
 	for _, section := range []string{"services", "jobs"} {
-		if all := setting(root, section); all != nil && all.Kind == yaml.MappingNode {
-			for i := 0; i < len(all.Content); i += 2 {
-				name, one := all.Content[i].Value, service{in, file, all.Content[i+1], s}
-				s[name], defined = append(s[name], one), append(defined, one)
-			}
+		for _, d := range definitions(in, file, setting(root, section)) {
+			one := service{d, s}
+			s[d.name], defined = append(s[d.name], one), append(defined, one)
 		}
 	}
 	return defined
 }
 
-// service measures what a service has beyond its own text.
-func (m *measurement) service(s service) error {
+// service measures what s has beyond its own text, and adds s to the layers of the service owner, which is s or extends it.
+func (m *measurement) service(owner string, s service) error {
 	if err := m.servicePorts(s); err != nil {
 		return err
 	}
@@ -130,8 +155,11 @@ func (m *measurement) service(s service) error {
 		}
 	}
 	if extends := setting(s.node, "extends"); extends != nil {
-		return m.extends(s, extends)
+		if err := m.extends(owner, s, extends); err != nil {
+			return err
+		}
 	}
+	m.layers[owner] = append(m.layers[owner], s.definition)
 	return m.checkAt(at)
 }
 
@@ -148,7 +176,7 @@ func (m *measurement) servicePorts(s service) error {
 }
 
 // extends measures the copy that a service gets of another one.
-func (m *measurement) extends(s service, extends *yaml.Node) (err error) {
+func (m *measurement) extends(owner string, s service, extends *yaml.Node) (err error) {
 	name, file, bases := cmp.Or(setting(extends, "service"), extends).Value, s.file, s.neighbours
 	path := textOf(setting(extends, "file"))
 	if path != "" {
@@ -169,7 +197,7 @@ func (m *measurement) extends(s service, extends *yaml.Node) (err error) {
 		if _, err := (&expansion{budget: &m.budget, file: base.file}).expand(base.node); err != nil {
 			return err
 		}
-		if err := m.service(base); err != nil {
+		if err := m.service(owner, base); err != nil {
 			return err
 		}
 	}

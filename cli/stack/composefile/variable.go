@@ -48,10 +48,7 @@ func (f *File) checkVariables() error {
 			faults = append(faults, fmt.Errorf("%s: %w", at, err))
 		}
 	})
-	if len(faults) > 0 {
-		return errors.Join(faults...)
-	}
-	return f.checkChoices()
+	return errors.Join(faults...)
 }
 
 // checkChoices returns an error for each setting that accepts only certain texts, and gets another one from its variables.

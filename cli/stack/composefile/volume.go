@@ -41,7 +41,6 @@ func withOneLetterVolumes(o *loader.Options) {
 func (f *File) volumeWarnings() (warnings []string) {
 	for _, d := range f.documents {
 		d.visitItems("volumes", func(path string, v *yaml.Node) {
-			warnings = append(warnings, d.unknownOptions(v)...)
 			if line := f.createsHostPath(v); line != 0 {
 				warnings = append(warnings, fmt.Sprintf("%s: %s.bind.create_host_path: no effect: a swarm does not create the directory; "+
 					"create it on each node that can run the service, or use a volume", Place{File: d.file, Line: line}, path))
@@ -51,19 +50,23 @@ func (f *File) volumeWarnings() (warnings []string) {
 	return warnings
 }
 
-// unknownOptions returns a warning for each option that does not exist. compose-go ignores it, so a volume with a
-// mistyped "ro" is writable.
-func (d document) unknownOptions(v *yaml.Node) (warnings []string) {
-	parts := strings.Split(v.Value, ":")
-	if len(parts) != 3 || strings.Contains(v.Value, "$") {
-		return nil
+// unknownOption returns the first option in the short form of a volume that does not exist. compose-go ignores such an option, so
+// a volume with a mistyped "ro" would be writable.
+func unknownOption(text string) (option string, found bool) {
+	if oneLetterVolume().MatchString(text) {
+		text = "_" + text
 	}
-	for option := range strings.SplitSeq(parts[2], ",") {
+	v, err := format.ParseVolume(text)
+	options, has := strings.CutPrefix(text, v.Source+":"+v.Target+":")
+	if err != nil || !has { // compose-go returns the error
+		return "", false
+	}
+	for option := range strings.SplitSeq(options, ",") {
 		if !slices.Contains(volumeOptions, option) {
-			warnings = append(warnings, fmt.Sprintf("%s: the volume option %s does not exist, so it has no effect", Place{File: d.file, Line: v.Line}, option))
+			return option, true
 		}
 	}
-	return warnings
+	return "", false
 }
 
 // createsHostPath returns the line in which a volume has create_host_path: true, or 0. The project does not tell: there,
