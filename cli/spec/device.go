@@ -70,7 +70,11 @@ func (p *parser) changeDevices(devices []*modelv1.Device) []*modelv1.Device {
 	for _, text := range p.trimmed("device-rm") {
 		removed = append(removed, parseDevice(text).GetSource())
 	}
-	return replace(without(devices, removed, (*modelv1.Device).GetSource), p.devices("device-add"), (*modelv1.Device).GetSource)
+	added, source := p.devices("device-add"), (*modelv1.Device).GetSource
+	if usesOtherName(p, "device-rm", devices, added, source, func(d *modelv1.Device) []string { return []string{d.GetTarget()} }) {
+		return devices
+	}
+	return replace(without(devices, removed, source), added, source)
 }
 
 // ParseGenericResource parses "KIND=NUMBER".

@@ -3,6 +3,7 @@ package spec
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,7 +13,11 @@ import (
 
 // changeFiles applies the flags NAME-rm and NAME-add to the secrets or configs of a service.
 func (p *parser) changeFiles(name string, have []*modelv1.FileReference) []*modelv1.FileReference {
-	return append(slices.Clone(remove(p, name+"-rm", have, (*modelv1.FileReference).GetName)), parseEach(p, name+"-add", ParseFile)...)
+	added, key := parseEach(p, name+"-add", ParseFile), (*modelv1.FileReference).GetName
+	if usesOtherName(p, name+"-rm", have, added, key, func(r *modelv1.FileReference) []string { return []string{r.GetTarget(), path.Base(r.GetTarget())} }) {
+		return have
+	}
+	return append(slices.Clone(remove(p, name+"-rm", have, key)), added...)
 }
 
 // ParseFile parses "db" or "source=db,target=password,uid=1000,gid=1000,mode=0400". The manager

@@ -2,11 +2,15 @@ package spec
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/shell"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,8 +25,7 @@ func (p *parser) updateLists(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 	c.Groups = union(remove(p, "group-rm", c.Groups, identity), p.f.StringSlice("group-add"))
 	c.Hosts = union(p.withoutHosts(c.Hosts), p.hosts("host-add"))
 	c.Dns = p.changeDNS(c.Dns)
-	c.Mounts = replace(remove(p, "mount-rm", c.Mounts, (*modelv1.Mount).GetTarget),
-		p.mounts("mount-add"), (*modelv1.Mount).GetTarget)
+	c.Mounts = p.changeMounts(c.Mounts)
 	c.Ulimits = replace(remove(p, "ulimit-rm", c.Ulimits, (*modelv1.Ulimit).GetName),
 		p.ulimits("ulimit-add"), (*modelv1.Ulimit).GetName)
 	c.Devices = p.changeDevices(c.Devices)
@@ -34,6 +37,15 @@ func (p *parser) updateLists(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 	p.changeCapabilities(c)
 	p.changePlacement(tpl)
 	p.changePorts(svc, tpl)
+}
+
+// changeMounts applies --mount-rm and --mount-add.
+func (p *parser) changeMounts(mounts []*modelv1.Mount) []*modelv1.Mount {
+	added, target := p.mounts("mount-add"), (*modelv1.Mount).GetTarget
+	if usesOtherName(p, "mount-rm", mounts, added, target, func(m *modelv1.Mount) []string { return []string{m.GetSource(), m.GetTarget()} }) {
+		return mounts
+	}
+	return replace(remove(p, "mount-rm", mounts, target), added, target)
 }
 
 func (p *parser) changePairs(name string, m map[string]string) map[string]string {
@@ -113,6 +125,29 @@ func remove[T any](p *parser, name string, list []T, key func(T) string) []T {
 		keys = append(keys, text)
 	}
 	return without(list, keys, key)
+}
+
+// usesOtherName refuses each value of the flag name that is not the key of an element of list, but is another name of an element
+// that would stay, such as the source of a mount. It reports whether there is such a value. An element in added may stay,
+// so that a command that replaces an element can be repeated.
+func usesOtherName[T any](p *parser, name string, list, added []T, key func(T) string, otherNames func(T) []string) (refused bool) {
+	has := func(list []T, text string) bool {
+		return slices.ContainsFunc(list, func(t T) bool { return key(t) == text })
+	}
+	values := p.f.StringSlice(name)
+	for _, text := range values {
+		meant := slices.IndexFunc(list, func(t T) bool {
+			stays := !slices.Contains(values, key(t)) && !has(added, key(t))
+			return stays && slices.ContainsFunc(otherNames(t), func(other string) bool { return other != "" && path.Clean(other) == path.Clean(text) })
+		})
+		if meant >= 0 && !has(list, text) {
+			want := key(list[meant])
+			p.refuse(name, text, iostreams.WithHint(fmt.Errorf("the flag does not take this name, so the service would keep %s", quote(want)),
+				fmt.Sprintf("to remove it, use --%s %s", name, shell.Quote(want))))
+			refused = true
+		}
+	}
+	return refused
 }
 
 // without returns list without the elements that have one of the keys.

@@ -45,6 +45,7 @@ func (r portRange) contains(n uint32) bool { return r.first <= n && n <= r.last 
 type portMapping struct {
 	published, target portRange
 	protocol          modelv1.PortProtocol
+	hasProtocol       bool   // false: tcp is the default
 	mode              string // "": not given
 	from              []string
 }
@@ -56,6 +57,11 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 		return
 	}
 	old, ports := portspec.All(svc, tpl), portsOf(svc, tpl)
+	type removal struct {
+		text string
+		portMapping
+	}
+	var unmatched []removal
 	for _, text := range p.f.StringSlice(rm) {
 		m, err := parsePorts(text)
 		if err == nil && len(m.from) > 0 {
@@ -66,9 +72,8 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 			continue
 		}
 		count := len(ports)
-		ports = slices.DeleteFunc(ports, m.matches)
-		if len(ports) == count && p.host.Warn != nil {
-			p.host.Warn(fmt.Sprintf("--%s %s: the service publishes no such port%s", rm, text, m.suggestion(ports)))
+		if ports = slices.DeleteFunc(ports, m.matches); len(ports) == count {
+			unmatched = append(unmatched, removal{text, m})
 		}
 	}
 	added := p.newPorts(add, ports)
@@ -76,7 +81,16 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 	for _, one := range added {
 		replaced[one.port] = true
 	}
-	p.setPorts(add, svc, tpl, append(slices.DeleteFunc(ports, func(one limitedPort) bool { return replaced[one.port] }), added...))
+	ports = slices.DeleteFunc(ports, func(one limitedPort) bool { return replaced[one.port] })
+	for _, m := range unmatched {
+		if i := slices.IndexFunc(ports, m.mayMean); i >= 0 {
+			p.refuse(rm, m.text, iostreams.WithHint(fmt.Errorf("no port has this target and protocol, so %s would stay open", ports[i]),
+				fmt.Sprintf("to close that port, use --%s %s", rm, ports[i])))
+		} else if p.host.Warn != nil {
+			p.host.Warn(fmt.Sprintf("--%s %s: the service publishes no such port", rm, m.text))
+		}
+	}
+	p.setPorts(add, svc, tpl, append(ports, added...))
 	if kept := portspec.LimitsOf(old).Keep(portspec.All(svc, tpl)); len(kept) > 0 && p.host.Warn != nil {
 		p.host.Warn("--" + add + ": " + portspec.KeptWarning(kept, "from=all"))
 	}
@@ -192,16 +206,16 @@ func (m portMapping) matches(one limitedPort) bool {
 	return m.published.contains(one.published) && paired
 }
 
-// suggestion returns a port with one of the numbers in a mapping that matches none. Users often name
-// a port by its published number, or omit the protocol.
-func (m portMapping) suggestion(ports []limitedPort) string {
-	for _, one := range ports {
-		published := one.published == m.target.first || m.published != (portRange{}) && one.published == m.published.first
-		if published || one.target == m.target.first {
-			return fmt.Sprintf("; did you mean %s?", one)
-		}
+// mayMean reports whether a mapping that does not match a port can be meant for that port. Users often name a port by its
+// published number, or omit the protocol.
+func (m portMapping) mayMean(one limitedPort) bool {
+	switch {
+	case m.hasProtocol && m.protocol != one.protocol, m.mode != "" && m.mode != one.mode:
+		return false
+	case m.published != portRange{}:
+		return m.published.contains(one.published)
 	}
-	return ""
+	return m.target.contains(one.published) || m.target.contains(one.target)
 }
 
 // parsePorts parses "8080:80/udp", "8000-8010:80-90" or "published=8080,target=80,mode=host,from=10.0.0.0/8".
@@ -215,6 +229,7 @@ func parsePorts(text string) (m portMapping, err error) {
 		m.from, badFrom = portspec.NormalizeFrom(portspec.SplitFrom(list))
 	}
 	m.protocol, badProtocol = parseProtocol(fields["protocol"])
+	m.hasProtocol = fields["protocol"] != ""
 	switch m.mode = strings.ToLower(fields["mode"]); m.mode {
 	case "", ingressMode, hostMode:
 	default:

@@ -1,11 +1,13 @@
 package spec_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -64,12 +66,10 @@ func TestUpdateRemovesAndThenAddsPorts(t *testing.T) {
 		{"one of two published ports", flagList{"publish-rm=81:8080"}, "80:8080/tcp, 30005:90/tcp, 53:53/udp, 7000:70/tcp host, 7001:71/tcp host", ""},
 		{"ports in mode host too", flagList{"publish-rm=70"}, "80:8080/tcp, 81:8080/tcp, 30005:90/tcp, 53:53/udp, 7001:71/tcp host", ""},
 		{"a range", flagList{"publish-rm=7000-7001:70-71"}, "80:8080/tcp, 81:8080/tcp, 30005:90/tcp, 53:53/udp", ""},
-		{"only pairs of two ranges", flagList{"publish-rm=7001-7002:70-71"}, all, "--publish-rm 7001-7002:70-71: the service publishes no such port; did you mean 7000:70/tcp?"},
-		{"only the given mode", flagList{"publish-rm=target=70,mode=ingress"}, all, "--publish-rm target=70,mode=ingress: the service publishes no such port; did you mean 7000:70/tcp?"},
-		{"only the given protocol", flagList{"publish-rm=53"}, all,
-			"--publish-rm 53: the service publishes no such port; did you mean 53:53/udp?"},
-		{"a published port in place of its target", flagList{"publish-rm=81"}, all,
-			"--publish-rm 81: the service publishes no such port; did you mean 81:8080/tcp?"},
+		{"only the given mode", flagList{"publish-rm=target=70,mode=ingress"}, all, "--publish-rm target=70,mode=ingress: the service publishes no such port"},
+		{"only the given protocol", flagList{"publish-rm=53/tcp"}, all, "--publish-rm 53/tcp: the service publishes no such port"},
+		{"one of two published ports again", flagList{"publish-rm=82:8080"}, all, "--publish-rm 82:8080: the service publishes no such port"},
+		{"a replacement again", flagList{"publish-rm=81", "publish-add=81:8080"}, all, "--publish-rm 81: the service publishes no such port"},
 		{"a port that does not exist", flagList{"publish-rm=1"}, all, "--publish-rm 1: the service publishes no such port"},
 		{"a replacement", flagList{"publish-rm=8080", "publish-add=80:8080", "publish-add=published=82,target=82,mode=host"},
 			"80:8080/tcp, 30005:90/tcp, 53:53/udp, 82:82/tcp host, 7000:70/tcp host, 7001:71/tcp host", ""},
@@ -91,6 +91,46 @@ func TestUpdateRemovesAndThenAddsPorts(t *testing.T) {
 		if got := portText(newSvc, newTpl); err != nil || got != tt.want || warning != tt.warn {
 			t.Errorf("%s: got %q, warning %q, %v; want %q, warning %q", tt.name, got, warning, err, tt.want, tt.warn)
 		}
+	}
+}
+
+func TestARemovalThatWouldLeaveWhatItNamesFails(t *testing.T) {
+	t.Parallel()
+	for flag, want := range map[string]string{
+		"publish-rm=81":              "--publish-rm 81:8080/tcp",
+		"publish-rm=79-82":           "--publish-rm 81:8080/tcp",
+		"publish-rm=81:81":           "--publish-rm 81:8080/tcp",
+		"publish-rm=53":              "--publish-rm 5353:53/udp",
+		"publish-rm=5353/udp":        "--publish-rm 5353:53/udp",
+		"publish-rm=7001-7002:70-71": "--publish-rm 7001:71/tcp",
+		"mount-rm=/a":                "--mount-rm /x",
+		"mount-rm=/x/":               "--mount-rm /x",
+		"secret-rm=password":         "--secret-rm db",
+		"config-rm=/etc/app.conf":    "--config-rm app",
+		"device-rm=/dev/modem":       "--device-rm /dev/ttyUSB0",
+	} {
+		svc, tpl := base()
+		svc.Ports = []*modelv1.PublishedPort{{Published: 81, Target: 8080}, {Published: 5353, Target: 53, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}}
+		tpl.HostPorts = []*modelv1.PublishedPort{{Published: 7001, Target: 71}}
+		tpl.Secrets = []*modelv1.FileReference{{Name: "db", Target: "/run/secrets/password"}}
+		tpl.Configs = []*modelv1.FileReference{{Name: "app", Target: "/etc/app.conf"}}
+		tpl.Container.Devices = []*modelv1.Device{{Source: "/dev/ttyUSB0", Target: "/dev/modem"}}
+		_, _, err := spec.Update(flagList{flag}, host, svc, tpl)
+		if refusal, ok := errors.AsType[*iostreams.Error](err); !ok || !strings.HasSuffix(refusal.Hint, want) {
+			t.Errorf("--%s: error %#v, want one whose hint is %s", flag, err, want)
+		}
+		if _, _, err := spec.Update(flagList{flag, strings.Replace(want[2:], " ", "=", 1)}, host, svc, tpl); err != nil {
+			t.Errorf("--%s with %s: %v", flag, want, err)
+		}
+	}
+}
+
+func TestTheReplacementOfASecretAtItsOwnNameCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	svc, tpl := base()
+	tpl.Secrets = []*modelv1.FileReference{{Name: "db2", Target: "db"}}
+	if _, _, err := spec.Update(flagList{"secret-rm=db", "secret-add=source=db2,target=db"}, host, svc, tpl); err != nil {
+		t.Error(err)
 	}
 }
 
