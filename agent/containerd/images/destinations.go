@@ -21,8 +21,10 @@ import (
 type reach uint8
 
 const (
+	// reachNone has no address. Such a server needs HTTPS with a verified certificate.
+	reachNone reach = iota
 	// reachOutside has the addresses of other machines.
-	reachOutside reach = iota
+	reachOutside
 	// reachNode has the loopback addresses and those of the node's interfaces.
 	reachNode
 	// reachAll has the addresses at which clouds serve the credentials of a machine.
@@ -59,6 +61,21 @@ func reachOf(ip netip.Addr, own func() ([]net.Addr, error)) reach {
 	return reachOutside
 }
 
+// sharedAddresses are those of carrier-grade NAT (RFC 6598). VPNs such as Tailscale use them as private ones.
+var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
+
+// onward returns the reach of the servers that an answer names. The answer comes from the address peer of a server with the reach limit.
+func (d *destinations) onward(peer netip.Addr, limit reach, own func() ([]net.Addr, error)) reach {
+	peer = peer.Unmap()
+	switch at := reachOf(peer, own); {
+	case at == reachNode && !d.forTeam:
+		return min(limit, reachNode)
+	case at == reachNode || peer.IsPrivate() || sharedAddresses.Contains(peer):
+		return min(limit, reachOutside)
+	}
+	return reachNone
+}
+
 // destinations limits where the redirects and token realms of one registry lead. The zero value is ready to use.
 // See docs/dev/decisions/0068-a-registry-does-not-lead-into-the-node.md.
 type destinations struct {
@@ -66,7 +83,7 @@ type destinations struct {
 	forTeam bool
 
 	mu sync.Mutex // guards reaches
-	// reaches has the servers, by their origin, that may be more than reachOutside.
+	// reaches has the servers, by their origin, that may be more than reachNone.
 	reaches map[string]reach
 }
 
@@ -105,14 +122,14 @@ func (d *destinations) allowHosts(hosts docker.RegistryHosts) docker.RegistryHos
 	}
 }
 
-// allowNamedBy allows the addresses of the node for the redirect and the token realms of an answer.
-func (d *destinations) allowNamedBy(resp *http.Response) {
+// allowNamedBy gives a reach to the redirect and the token realms of an answer.
+func (d *destinations) allowNamedBy(resp *http.Response, r reach) {
 	if target, err := resp.Location(); err == nil {
-		d.allow(target, reachNode)
+		d.allow(target, r)
 	}
 	for _, challenge := range auth.ParseAuthHeader(resp.Header) {
 		if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
-			d.allow(realm, reachNode)
+			d.allow(realm, r)
 		}
 	}
 }
@@ -124,6 +141,9 @@ type screening struct {
 }
 
 func (s screening) Error() string {
+	if s.limit == reachNone {
+		return fmt.Sprintf("leads to %.200s, but a public registry may lead only to HTTPS with a verified certificate", s.origin)
+	}
 	return fmt.Sprintf("leads to %.200s, which is on this node or a metadata service", s.origin)
 }
 
@@ -168,6 +188,8 @@ func (t screenedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	verified, proxied := t.verifies(req), t.usesProxy(req)
 	switch ip, err := netip.ParseAddr(req.URL.Hostname()); {
 	case s.limit == reachAll || verified:
+	case s.limit == reachNone:
+		return nil, s
 	case !proxied:
 		ctx = context.WithValue(ctx, screeningKey{}, s)
 	case err == nil && s.check(ip) != nil: // only the proxy resolves names
@@ -180,8 +202,8 @@ func (t screenedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	if err != nil || resp.StatusCode < http.StatusMultipleChoices {
 		return resp, err
 	}
-	if trusted := s.limit > reachOutside && !t.forTeam; trusted && !proxied && reachOf(peer.AddrPort().Addr(), net.InterfaceAddrs) == reachNode {
-		t.allowNamedBy(resp)
+	if !proxied { // the address of a proxy does not tell where the server is
+		t.allowNamedBy(resp, t.onward(peer.AddrPort().Addr(), s.limit, net.InterfaceAddrs))
 	}
 	// Users read the text of an error, so only the registry and a verified service for tokens may provide it.
 	knownForTokens := req.Response == nil && verified

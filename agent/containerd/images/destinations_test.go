@@ -86,6 +86,8 @@ func TestOnlyARegistryOnTheNodeLeadsToOtherPortsOfTheNode(t *testing.T) {
 		{far, "redirect/127.0.0.1", false, false},
 		{far, "redirect/localhost", false, false},
 		{far, "realm/127.0.0.1", false, false},
+		{far, "redirect/store.test", false, false}, // the proxy would answer for it
+		{far, "realm/store.test", false, false},
 		{far + fmt.Sprintf("[host.%q]", serve(t, http.NotFound)), "redirect/127.0.0.1", false, false},
 		{far + fmt.Sprintf("[host.%q]\ncapabilities = [\"push\"]", local), "redirect/127.0.0.1", true, true},
 		{near, "redirect/127.0.0.1", true, false},
@@ -96,11 +98,12 @@ func TestOnlyARegistryOnTheNodeLeadsToOtherPortsOfTheNode(t *testing.T) {
 		writeHosts(t, dir, "far.test", tt.hosts)
 		_, err := runtime.ResolveImage(t.Context(), "far.test/"+tt.repository+local[strings.LastIndex(local, ":"):], nil)
 		text := fmt.Sprint(err)
-		if got := called.Swap(false); got != tt.called || strings.Contains(text, "private text") != tt.quoted || strings.Contains(text, "is on this node") == tt.called {
+		if got := called.Swap(false); got != tt.called || strings.Contains(text, "private text") != tt.quoted || strings.Contains(text, "only to HTTPS with a verified certificate") == tt.called {
 			t.Errorf("%+v: called %v, with the error %v", tt, got, err)
 		}
 		_, err = runtime.ResolveImage(rpc.WithTeams(t.Context(), []string{"shop"}), "far.test/"+tt.repository+local[strings.LastIndex(local, ":"):], nil)
-		if got, want := called.Swap(false), strings.Contains(tt.hosts, local); got != want {
+		got, want := called.Swap(false), strings.Contains(tt.hosts, local)
+		if got != want || tt.hosts == near && !strings.Contains(fmt.Sprint(err), "is on this node") {
 			t.Errorf("%+v, for a team: called %v, want %v; the error is %v", tt, got, want, err)
 		}
 	}

@@ -31,6 +31,32 @@ func TestEachAddressHasItsReach(t *testing.T) {
 	}
 }
 
+func TestOnlyAServerWithAPrivateAddressLeadsToServersWithoutVerifiedTLS(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		peer        string
+		forTeam     bool
+		limit, want reach
+	}{
+		{"192.0.2.8", false, reachAll, reachNone},
+		{"2001:db8::1", false, reachAll, reachNone},
+		{"192.0.2.8", false, reachOutside, reachNone}, // a private registry has led there
+		{"10.1.2.3", false, reachNone, reachNone},     // a public registry has led there
+		{"127.0.0.1", false, reachNone, reachNone},
+		{"10.1.2.3", false, reachAll, reachOutside},
+		{"fd00::1", true, reachAll, reachOutside},
+		{"::ffff:100.64.0.1", false, reachAll, reachOutside},
+		{"127.0.0.1", true, reachAll, reachOutside},
+		{"127.0.0.1", false, reachOutside, reachOutside},
+		{"127.0.0.1", false, reachAll, reachNode},
+	} {
+		d := &destinations{forTeam: tt.forTeam}
+		if got := d.onward(netip.MustParseAddr(tt.peer), tt.limit, func() ([]net.Addr, error) { return nil, nil }); got != tt.want {
+			t.Errorf("%+v: got reach %d", tt, got)
+		}
+	}
+}
+
 func TestOnlyVerifiedTLSReplacesTheCheckOfTheAddress(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewTLSServer(http.NotFoundHandler())
