@@ -76,6 +76,7 @@ func TestAStackFileForbidsNewPrivileges(t *testing.T) {
 		{"no-new-privileges", true, ""}, {"no-new-privileges:true", true, ""}, {"no-new-privileges=true", true, ""},
 		{"no-new-privileges:false", false, ""}, {"no-new-privileges=0", false, ""},
 		{"no-new-privileges:yes", true, "counts as no-new-privileges:true"}, {"label:disable", false, "no effect: label:disable"},
+		{"seccomp=unconfined", false, "no effect: seccomp=unconfined"},
 	} {
 		s := newStackTest(t)
 		s.write("shop.yml", "services: {web: {image: nginx, security_opt: [\""+tt.option+"\"]}}\n")

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // numbered returns count items, separated by commas. format has the number of each.
@@ -100,4 +101,63 @@ func TestADeploymentChangesNothingBelowTheFloor(t *testing.T) {
 	check(t, s.run("deploy", "shop", "-d", "--prune"), 1, "", "this swarm is at feature level 5")
 	s.wantNoChange()
 	check(t, s.run("diff", "shop"), 0, "+ service shop_web", "")
+}
+
+func TestADeploymentFailsIfANetworkWouldStayMoreOpenThanItsFileSays(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		first, second string
+		code          int
+		want          string
+	}{
+		{"{}", "{internal: true}", 1, "networks.back: network shop_back exists without internal: true, and a network never changes"},
+		{"{driver_opts: {metadata: allow}}", "{}", 1, "exists with the option metadata=allow"},
+		{"{driver_opts: {teams: connect}}", "{}", 1, "exists with the option teams=connect"},
+		{"{}", `{driver_opts: {encrypted: ""}}`, 1, "networks.back.driver_opts.encrypted: the swarm does not encrypt its networks"},
+		{"{internal: true}", "{}", 0, "warning: shop.yml: line 2: networks.back: network shop_back exists with other settings"},
+		{"{}", "{internal: true, name: shop_back2}", 0, ""},
+	} {
+		s := newStackTest(t)
+		s.swarm.Cluster.Cluster.Spec.Networks = &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
+		const file = "services: {db: {image: postgres, networks: [back]}}\nnetworks: {back: %s}\n"
+		s.write("shop.yml", fmt.Sprintf(file, tt.first))
+		check(t, s.run("deploy", "shop", "-d"), 0, "", "")
+		s.write("shop.yml", fmt.Sprintf(file, tt.second))
+		if check(t, s.run("deploy", "shop", "-d"), tt.code, "", tt.want); tt.code != 0 {
+			s.wantNoChange()
+		}
+	}
+}
+
+func TestARestrictionThatContainersWouldNotGetIsRefused(t *testing.T) {
+	t.Parallel()
+	for key, values := range map[string][]string{
+		"security_opt": {`["seccomp=strict.json"]`, `["apparmor:shop"]`, `["label=level:s0:c1"]`, `["no-new-privilege"]`},
+		"userns_mode":  {"privat", "auto"},
+	} {
+		for _, value := range values {
+			s := newStackTest(t)
+			s.write("shop.yml", fmt.Sprintf("services: {web: {image: nginx, %s: %s}}\n", key, value))
+			check(t, s.run("deploy", "shop", "-d"), 1, "", "--ignore services.web."+key)
+			s.wantNoChange()
+			check(t, s.run("deploy", "shop", "-d", "--ignore", key), 0, "", "ignored: ")
+		}
+	}
+}
+
+func TestAStackWithManyOrLongFaultsGetsAShortReport(t *testing.T) {
+	t.Parallel()
+	s := newStackTest(t)
+	for _, setting := range []string{"imgae: x", "image: x, isolation: hyperv"} {
+		s.write("shop.yml", "services: {"+numbered("s%d: {"+setting+"}", 130)+"}\n")
+		r := s.run("diff", "shop")
+		if check(t, r, 1, "", "ctl: 30 more errors"); strings.Count(r.Err, "shop.yml: line 1") != 100 {
+			t.Errorf("%s: got %d errors, want 100", setting, strings.Count(r.Err, "shop.yml: line 1"))
+		}
+	}
+	s.write("shop.yml", "services: {web: {image: x, isolation: "+strings.Repeat("ä", 1<<20)+"}}\n")
+	r := s.run("diff", "shop")
+	if check(t, r, 1, "", "it applies only to containers of Windows"); len(r.Err) > 5000 {
+		t.Errorf("got %d bytes of errors", len(r.Err))
+	}
 }

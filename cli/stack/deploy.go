@@ -131,14 +131,14 @@ func config(s *iostreams.Streams) *cli.Command {
 		Action: func(c *cli.Context) error {
 			file, err := readFiles(c, s)
 			if err != nil {
-				return err
+				return brief(err)
 			}
 			if !c.Bool("skip-interpolation") {
 				s.Warnings(file.Warnings())
 			}
 			text, err := file.Merged(c.Context, c.Bool("skip-interpolation"))
 			if err != nil {
-				return err
+				return brief(err)
 			}
 			_, err = s.Out.Write(text)
 			return err

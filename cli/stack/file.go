@@ -58,12 +58,12 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 	defer runtime.KeepAlive(make([]byte, loadHeadroom)) // it counts as live heap, and its pages are never touched
 	file, wrongTypes := readFiles(c, s)
 	if file == nil {
-		return source{}, wrongTypes
+		return source{}, brief(wrongTypes)
 	}
 	project, err := file.Project(ctx)
 	wrongTypes = errors.Join(wrongTypes, err)
 	if project == nil {
-		return source{}, wrongTypes
+		return source{}, brief(wrongTypes)
 	}
 	warned := make(map[string]bool) // several services can have the same environment file
 	warn := func(text string) {
@@ -89,7 +89,7 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 		return out, nil // checkState compares the ports, also with those of other stacks
 	}
 	out.checkPorts(make(map[port][]publisher))
-	return out, errors.Join(wrongTypes, out.err())
+	return out, errors.Join(brief(wrongTypes), out.err())
 }
 
 // checkObjects adds the faults that the managers would find in each object. An object with other faults is not
@@ -173,7 +173,11 @@ func (s source) addFault(at stackspec.Path, err error) {
 
 // sorted returns faults in the order of their lines.
 func (s source) sorted(faults []stackspec.Fault) []stackspec.Fault {
-	return slices.SortedStableFunc(slices.Values(faults), func(a, b stackspec.Fault) int { return s.file.At(a.Path...).Compare(s.file.At(b.Path...)) })
+	places := make(map[string]composefile.Place, len(faults)) // each costs a search in the files
+	for _, f := range faults {
+		places[f.Path.String()] = s.file.At(f.Path...)
+	}
+	return slices.SortedStableFunc(slices.Values(faults), func(a, b stackspec.Fault) int { return places[a.Path.String()].Compare(places[b.Path.String()]) })
 }
 
 func (s source) describe(f stackspec.Fault) string {
@@ -184,11 +188,14 @@ func (s source) describe(f stackspec.Fault) string {
 func (s source) err() error {
 	var all []error
 	var flags []string
-	for _, f := range s.sorted(s.Faults) {
-		all = append(all, errors.New(s.describe(f)))
+	for _, f := range s.sorted(s.Faults)[:min(len(s.Faults), maxErrors)] {
+		all = append(all, shorten(errors.New(s.describe(f))))
 		if f.Ignorable {
 			flags = append(flags, "--ignore "+f.Path.String())
 		}
+	}
+	if len(s.Faults) > maxErrors {
+		all = append(all, moreErrors(len(s.Faults)))
 	}
 	if len(flags) > 0 {
 		hint := "to leave out a setting that is not supported: " + strings.Join(slices.Compact(flags), " ")

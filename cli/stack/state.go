@@ -10,7 +10,6 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/secretenv"
@@ -112,6 +111,9 @@ func (d *deployment) checkState(ctx context.Context) error {
 	for _, n := range d.Networks {
 		d.checkNetwork(n)
 	}
+	if err := d.checkEncryption(ctx); err != nil {
+		return err
+	}
 	for _, f := range d.Files {
 		if err := d.checkFile(ctx, f); err != nil {
 			return err
@@ -182,41 +184,11 @@ func hasFault(all []stackspec.Fault, at stackspec.Path) bool {
 	return slices.ContainsFunc(all, func(f stackspec.Fault) bool { return slices.Equal(f.Path, at) })
 }
 
-func (d *deployment) checkNetwork(n stackspec.Network) {
-	name := n.Spec.GetName()
-	have := d.have.networks[name]
-	switch {
-	case n.External && (name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork): // always there
-	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the dry run reports this network with the other broken rules
-	case n.External && have == nil:
-		d.fault(n.Path, missingNetwork(name))
-	case !n.External && have != nil && !d.owns(have.GetSpec().GetLabels()):
-		d.fault(n.Path, fmt.Errorf("network %s exists, and is not in stack %s; to use it, add: external: true", name, d.Name))
-	case !n.External && have != nil && changesNetwork(have, n.Spec):
-		d.streams().Warn(d.describe(stackspec.Fault{Path: n.Path, Text: "network " + name + " exists with other settings, and a network never changes; it gets them if the stack is removed and deployed again"}))
-	}
-}
-
-// missingNetwork returns the error for an external network that does not exist. Users copy its command into a shell, and
-// the name comes from a file, so only a valid name gets that command.
-func missingNetwork(name string) error {
-	var f faults.List
-	f.Name("name", name)
-	return cmp.Or(f.Err("external network"), fmt.Errorf("network %s does not exist; create it with: ctl network create %s", name, name))
-}
-
 // missingFile is [missingNetwork] for a secret or config.
 func missingFile(kind, name string) error {
 	var f faults.List
 	filespec.ValidateName(&f, name)
 	return cmp.Or(f.Err("external "+kind), fmt.Errorf("%s %s does not exist; create it with: ctl %s create %s FILE", kind, name, kind, name))
-}
-
-// changesNetwork reports whether a network exists with other settings than those in want.
-func changesNetwork(have *modelv1.Network, want *modelv1.NetworkSpec) bool {
-	sameSubnets := len(want.GetSubnets()) == 0 || slices.Equal(want.GetSubnets(), have.GetSpec().GetSubnets())
-	sameMetadata := clusterspec.AllowsMetadata(have.GetSpec()) == clusterspec.AllowsMetadata(want)
-	return have.GetSpec().GetInternal() != want.GetInternal() || have.GetSpec().GetIpv6() != want.GetIpv6() || !sameMetadata || !sameSubnets
 }
 
 // owns reports whether an object with these labels belongs to the stack.

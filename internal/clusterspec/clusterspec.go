@@ -4,6 +4,8 @@ package clusterspec
 
 import (
 	"cmp"
+	"strconv"
+	"strings"
 	"time"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -79,6 +81,13 @@ const (
 
 // EncryptedOption is the option of a network by which users of Docker ask for encryption. Here that is a setting of the swarm.
 const EncryptedOption = "encrypted"
+
+// AsksForEncryption reports whether a network has the option EncryptedOption, without a value or with a true one.
+func AsksForEncryption(s *modelv1.NetworkSpec) bool {
+	value, has := s.GetOptions()[EncryptedOption]
+	wanted, _ := strconv.ParseBool(cmp.Or(strings.TrimSpace(value), "true")) // false for an invalid value
+	return has && wanted
+}
 
 // AllowsMetadata reports whether a network has the option MetadataOption.
 func AllowsMetadata(s *modelv1.NetworkSpec) bool {

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -73,10 +71,8 @@ func keepOption(spec *modelv1.NetworkSpec, key, value string) {
 
 // withoutEncrypted returns spec without Docker's option "encrypted" if the swarm encrypts all networks anyway.
 func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *modelv1.NetworkSpec {
-	value, has := spec.GetOptions()[clusterspec.EncryptedOption]
-	wanted, err := strconv.ParseBool(cmp.Or(strings.TrimSpace(value), "true"))
 	off := cluster.GetNetworks().GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
-	if !has || !wanted || err != nil || off {
+	if off || !clusterspec.AsksForEncryption(spec) {
 		return spec
 	}
 	spec = proto.CloneOf(spec)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/lazy"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -30,8 +31,8 @@ func (t *translator) container(at Path, s types.ServiceConfig) *modelv1.Containe
 		OomScoreAdj: s.OomScoreAdj, Hosts: t.hosts(at, s.ExtraHosts), Dns: t.dns(at, s), Health: t.health(at.With("healthcheck"), s.HealthCheck),
 		Devices: t.devices(at.With("devices"), s.Devices), NoNewPrivileges: noNewPrivileges, Userns: containerspec.UsernsModes[s.UserNSMode],
 	}
-	if s.UserNSMode != "" && out.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED { // no fault, because Docker Swarm ignores it
-		t.warn(at.With("userns_mode"), "no effect: %q; want private or host", s.UserNSMode)
+	if s.UserNSMode != "" && out.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED {
+		t.unsupported(at.With("userns_mode"), "%q: want private or host", s.UserNSMode)
 	}
 	if s.Entrypoint != nil && len(s.Entrypoint) == 0 { // [] or ""; null keeps that of the image
 		out.Command = clusterspec.NoEntrypoint()
@@ -42,13 +43,20 @@ func (t *translator) container(at Path, s types.ServiceConfig) *modelv1.Containe
 	return out
 }
 
+// harmlessSecurityOption matches the security options that do not ask for a restriction beyond the default ones.
+var harmlessSecurityOption = lazy.Regexp(`^(\w+[:=] *(unconfined|disable|builtin|docker-default)|writable-cgroups.*)$`)
+
 // noNewPrivileges returns the only security option that has an effect. Its value follows ":" or "=". A value that is
 // not understood forbids new privileges, which is the safe choice.
 func (t *translator) noNewPrivileges(at Path, options []string) (forbidden bool) {
 	for _, option := range options {
 		rest, found := strings.CutPrefix(option, "no-new-privileges")
-		if !found {
+		switch {
+		case harmlessSecurityOption().MatchString(option):
 			t.warn(at, "no effect: %s", option)
+			continue
+		case !found:
+			t.unsupported(at, "%q: the containers would run without this restriction; only no-new-privileges is supported", option)
 			continue
 		}
 		value, err := strconv.ParseBool(cmp.Or(strings.TrimLeft(rest, ":= "), "true"))
