@@ -108,6 +108,9 @@ func (inv Inventory) task(c worker.Container) *controlv1.TaskView {
 	if rpc.Grants(inv.Role, rpcv1.Need_NEED_VIEW) {
 		out.Task.Status.Error, out.Template = c.Status.GetError(), placeholder.VisibleTaskTemplate(spec.Placeholders())
 	}
+	if !rpc.Grants(inv.Role, rpcv1.Need_NEED_OPERATE) {
+		out.Template = clusterspec.WithHiddenValues(out.GetTemplate())
+	}
 	return out
 }
 

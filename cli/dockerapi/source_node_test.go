@@ -316,3 +316,14 @@ func TestAManagerDescribesItselfToTheRoleDiscovery(t *testing.T) {
 		t.Errorf("got %+v, want a manager without the settings of the swarm", info)
 	}
 }
+
+func TestAViewerAtAWorkerSeesNoValueOfAVariable(t *testing.T) {
+	t.Parallel()
+	n := newFakeNode()
+	for role, want := range map[modelv1.UserRole]string{modelv1.UserRole_USER_ROLE_VIEWER: "PASSWORD=(hidden)", modelv1.UserRole_USER_ROLE_OPERATOR: "PASSWORD=honey"} {
+		w := n.atSocket(t, role).send("GET", "/containers/"+n.containers[0].Spec.Task.String()+"/json", "", nil)
+		if !strings.Contains(w.Body.String(), `"Env":["`+want+`"]`) {
+			t.Errorf("role %v: got %s, want only the variable %s", role, w.Body, want)
+		}
+	}
+}

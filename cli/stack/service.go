@@ -36,6 +36,9 @@ const (
 func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, error) {
 	name := s.Spec.GetName()
 	old := d.have.services[name]
+	if d.onlyShows {
+		old = d.assumeHiddenValues(old, s)
+	}
 	auth, err := d.pinImage(ctx, s, old)
 	if err != nil {
 		return action{}, err

@@ -29,7 +29,7 @@ type call struct {
 	caller      Caller
 	proof       Proof      // set if the caller is a Node
 	user        UserProof  // set if the caller is a User with a certificate
-	teams       []TeamRole // set if the caller is the user of a team
+	teams       []TeamRole // set if the caller has roles in teams
 	link        *connInfo
 	// seesOthers is true if the caller acts in teams, and is a viewer of the whole swarm.
 	seesOthers bool

@@ -98,7 +98,27 @@ func (c *call) context(ctx context.Context) context.Context {
 	if IsTeamRole(c.caller.UserRole) && c.method.policy.GetNeeds() != rpcv1.Need_NEED_BELONG {
 		ctx = WithTeams(context.WithValue(ctx, teamCallKey{}, c), c.permittedTeams())
 	}
+	if len(c.teams) > 0 {
+		ctx = context.WithValue(ctx, teamRolesKey{}, c.teams)
+	}
 	return WithCaller(ctx, c.caller)
+}
+
+type teamRolesKey struct{}
+
+// OperatedTeams returns the teams in which the caller may change services, or reports that the caller may do so everywhere. Unlike
+// TeamsOf, it also has the teams of a viewer of the whole swarm.
+func OperatedTeams(ctx context.Context) (teams []*modelv1.TeamSpec, everywhere bool) {
+	if c, _ := FromContext(ctx); c.UserRole == modelv1.UserRole_USER_ROLE_UNSPECIFIED || Grants(c.UserRole, rpcv1.Need_NEED_OPERATE) {
+		return nil, true
+	}
+	roles, _ := ctx.Value(teamRolesKey{}).([]TeamRole)
+	for _, t := range roles {
+		if Grants(t.Role, rpcv1.Need_NEED_OPERATE) {
+			teams = append(teams, t.Team)
+		}
+	}
+	return teams, false
 }
 
 type teamsKey struct{}

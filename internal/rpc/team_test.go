@@ -64,6 +64,27 @@ func TestAViewerOfTheSwarmReadsAllAndChangesOnlyItsTeams(t *testing.T) {
 	}
 }
 
+func TestACallKnowsTheTeamsThatItsUserOperates(t *testing.T) {
+	t.Parallel()
+	teams := []TeamRole{inTeam("bank", viewer), inTeam("shop", operator)}
+	for role, want := range map[modelv1.UserRole]string{
+		viewer: "[shop] false", modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: "[shop] false", operator: "[] true",
+	} {
+		c, err := authoriseAs(&Server{}, &fakeAuthorizer{role: role, teams: teams}, everyMethod(t)[controlv1.Control_GetService_FullMethodName], time.Now().Add(time.Hour))
+		if err != nil {
+			t.Fatal(err)
+		}
+		operated, everywhere := OperatedTeams(c.context(t.Context()))
+		var names []string
+		for _, team := range operated {
+			names = append(names, team.GetName())
+		}
+		if got := fmt.Sprint(names, everywhere); got != want {
+			t.Errorf("role %v: got %s, want %s", role, got, want)
+		}
+	}
+}
+
 // wholeServer answers with its teams, and does not find the services of bank.
 type wholeServer struct {
 	controlv1.UnimplementedControlServer

@@ -104,11 +104,11 @@ func (s *Server) authoriseUser(ctx context.Context, c *call) error {
 		return err
 	}
 	c.caller.UserRole = role
+	if judge, ok := judge.(TeamAuthorizer); ok && !Grants(role, rpcv1.Need_NEED_OPERATE) { // a team adds nothing to an operator
+		c.teams = judge.TeamRoles(c.caller.UserIdentity.User)
+	}
 	if Grants(role, m.policy.GetNeeds()) {
 		return nil
-	}
-	if judge, ok := judge.(TeamAuthorizer); ok {
-		c.teams = judge.TeamRoles(c.caller.UserIdentity.User)
 	}
 	if m.policy.GetTeams() && len(c.teams) > 0 && !IsTeamRole(role) { // a viewer of the swarm whose login also operates teams
 		c.caller.UserRole, c.seesOthers = modelv1.UserRole_USER_ROLE_TEAM_OPERATOR, true

@@ -84,8 +84,9 @@ func (f *findings) container(c *modelv1.ContainerSpec) {
 	f.Check(c.GetDir() == "" || path.IsAbs(c.GetDir()) || HasPlaceholders(c.GetDir()), "working directory %q: want an absolute path", c.GetDir())
 	f.Check(c.GetHostname() == "" || HasPlaceholders(c.GetHostname()) || IsHostName(c.GetHostname()), "hostname %q: want letters, digits, -, _ and dots", faults.Truncate(c.GetHostname()))
 	for _, kv := range c.GetEnv() {
-		key, _, _ := strings.Cut(kv, "=")
+		key, value, _ := strings.Cut(kv, "=")
 		f.Check(key != "" && !strings.ContainsRune(kv, 0), "environment %q: want KEY=value", faults.Truncate(key))
+		f.Check(value != clusterspec.HiddenValue, "environment %q: %s is what a viewer sees; want the real value", faults.Truncate(key), clusterspec.HiddenValue)
 	}
 	f.Check(c.GetOomScoreAdj() >= -1000 && c.GetOomScoreAdj() <= 1000, "oom score %d: want -1000 to 1000", c.GetOomScoreAdj())
 	f.Labels("container label", c.GetLabels())

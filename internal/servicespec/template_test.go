@@ -72,6 +72,7 @@ func TestOneErrorReportsAllFaultsOfAService(t *testing.T) {
 			s.Name, t.Container.Hostname = strings.Repeat("a", 63), "{{.Service.Name}}-{{.Task.Slot}}"
 		}, "has 65 characters, Linux allows 64"},
 		{"environment", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Env = []string{"=x"} }, "environment"},
+		{"a hidden value", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Env = []string{"A=(hidden)"} }, "what a viewer sees"},
 		{"oom", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.OomScoreAdj = 1001 }, "oom score 1001"},
 		{"capability", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.CapAdd = []string{"NET ADMIN"} }, "capability to add"},
 		{"no such capability", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.CapDrop = []string{"BOGUS"} }, `capability to drop "BOGUS"`},

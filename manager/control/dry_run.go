@@ -166,8 +166,11 @@ func (d *dryRun) updateService(ctx context.Context, msg *controlv1.UpdateService
 	}
 	msg = proto.CloneOf(msg)
 	msg.Version = svc.GetMeta().GetVersion() // clients repeat an update after a conflict
-	// An update compares passwords with the stored ones, so its refusals could confirm the guess of a viewer.
+	// An update compares passwords and variables with the stored ones, so its refusals could confirm the guess of a viewer.
 	volumespec.ReplacePasswords(msg.GetTemplate(), id.New().String())
+	if c := msg.GetTemplate().GetContainer(); c != nil && !seesValues(ctx, svc.GetSpec().GetName()) {
+		c.Env = append(c.Env, "DRY_RUN_"+id.New().String()+"=")
+	}
 	return d.changeService(ctx, svc, templateToCheck(d.snap, svc, msg), msg.GetStack(), func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, id.Of(svc.GetId()), msg, image)
 		return err

@@ -39,11 +39,7 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 		if !servicePasses(svc, f) || !usesOneOf(snap, id.Of(svc.GetId()), networks) {
 			return nil, false
 		}
-		view := viewer.view(svc)
-		if mayOnlyDiscover(ctx) {
-			view = discoveredService(view)
-		}
-		return view, true
+		return visibleService(ctx, viewer.view(svc)), true
 	})
 	return resp, nil
 }
@@ -60,11 +56,7 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 	if err != nil {
 		return nil, err
 	}
-	view := newServiceViewer(snap).view(svc)
-	if mayOnlyDiscover(ctx) {
-		view = discoveredService(view)
-	}
-	return &controlv1.GetServiceResponse{Service: view}, nil
+	return &controlv1.GetServiceResponse{Service: visibleService(ctx, newServiceViewer(snap).view(svc))}, nil
 }
 
 // CreateService creates a service and its first revision.

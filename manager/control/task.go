@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -60,6 +61,9 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {
 			v.Template = placeholder.VisibleTaskTemplate(display.TaskPlaceholders(snap, t))
+			if !seesValues(ctx, v.GetServiceName()) {
+				v.Template = clusterspec.WithHiddenValues(v.GetTemplate())
+			}
 		}
 		if !p.addItem(t.ID.Bytes(), v) {
 			break

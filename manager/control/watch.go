@@ -46,6 +46,7 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 		if resp != nil {
 			clustervolumes.NewReasons(snap).AddTo(resp.GetTasks()...)
 			progress.AddTo(resp.GetTasks())
+			resp.Service = visibleService(stream.Context(), resp.GetService())
 			if err := sendWatch(stream, resp, msg.GetParts()); err != nil || resp.GetRemoved() {
 				return err
 			}
