@@ -187,7 +187,7 @@ func viewer(s stage) {
 	docker := "env DOCKER_CONFIG=/run/docker-config DOCKER_HOST=unix://" + viewerSocket + " " + s.program + " "
 	for command, want := range map[string]string{
 		"info": "Swarm: active", "node ls": "Leader", "node inspect --pretty w1": "Hostname:", "node ps w1": "DESIRED STATE",
-		"service ls": "web", "service inspect --pretty web": "FROM=service", "service ps web": "web.1", "service logs web": "honeypage1",
+		"service ls": "web", "service inspect --pretty web": "FROM=(hidden)", "service ps web": "web.1", "service logs web": "honeypage1",
 		"stack ls": "NAME", "network inspect front": `"Scope": "swarm"`, "secret ls": "key", "config ls": "page", "volume ls": "data",
 		"events --since 5m --until 0s": "service create", "swarm ca": "BEGIN CERTIFICATE",
 	} {

@@ -47,7 +47,7 @@ func inspect(s stage) {
 		"alpine sh -c 'echo ready; exec sleep 1d'", "converged")
 	const fields = `inspect -f '{"State":{"Pid":{{.State.Pid}}},"Config":{{json .Config}},"HostConfig":{{json .HostConfig}},"Mounts":{{json .Mounts}},"NetworkSettings":{{json .NetworkSettings}}}' probe.1`
 	text := s.docker(fields)
-	if own := s.Must("w1", s.atSocket(viewerSocket)+fields); own != text {
+	if own := s.Must("w1", s.atSocket(viewerSocket)+fields); own != strings.Replace(text, "NAME=probe", "NAME=(hidden)", 1) {
 		s.Errorf("the worker describes the container as\n%s\nand the manager as\n%s", own, text)
 	}
 	var c inspected
